@@ -22,15 +22,18 @@ DRILL_SEEDS = 10
 
 HEAD = """# Known bugs, and how soon they are found
 
-splitbrain is held to this list. Each bug was made in proconsul on purpose, as an override of a few lines
-under `impl/bugs/`; a check has to find it, while the same hunt finds nothing in proconsul as it is. The
-numbers stand for the kind of bug and are used throughout the project.
+These bugs test splitbrain itself. Each is a deliberate override of a few lines of proconsul, under
+`impl/bugs/`. A check must find the bug, and the same search must find nothing in unmodified proconsul. The
+numbers identify kinds of bug throughout the project.
 
-The first tables are of **bare cores**: no processes, no shell, only cores in virtual time under faults,
-with every promise watched at every step (`impl/raft/invariants.py`, `impl/gossip/invariants.py`). The
-ground says under which faults (`tests/mutants/grounds.py`); a *drill* is one situation in which a certain
-step has to be right, and its seeds tell nearly the same. *First* is the first seed, from 0 on, that finds
-the bug, and how much processor time that took; *of 1,000* is how many of a thousand seeds find it.
+The first tables cover **bare cores**, which run under faults in virtual time, without processes or a shell.
+Every invariant is checked at every step (`impl/simulation/raft/invariants.py`,
+`impl/simulation/gossip/invariants.py`).
+
+- *Ground* is the set of faults (`tests/mutants/grounds.py`). A *drill* is a fixed situation that tests one
+  step of the protocol, so its seeds give nearly the same result.
+- *First* is the first seed that finds the bug, counting from 0, and the processor time to get there.
+- *of 1,000* is the number of seeds per thousand that find it.
 
 Written by `python -m benchmarks.mutants`.
 """
@@ -83,11 +86,11 @@ def main() -> int:
         parts = [
             HEAD,
             table(rows, "| | The bug | Ground | First | of 1,000 | Found by |"),
-            "## The grounds, and what they find in the cores as they are\n",
-            table(clean_rows, "| Ground | What happens there | Seeds | A seed | Found |"),
+            "## The grounds, run on the unmodified cores\n",
+            table(clean_rows, "| Ground | Situation | Seeds | Per seed | Found |"),
             "## Bugs that proconsul cannot have\n",
             table(equivalent, "| | The bug | Why not |"),
-            "## Not hunted yet\n",
+            "## Not covered yet\n",
             table([f"| {number} | {bug} | {why} |" for number, bug, why in MISSING], "| | The bug | Why |"),
         ]
         # What the other benchmarks have written stays.

@@ -23,10 +23,9 @@ from splitbrain.harness import store
 from tests.mutants import catalogue
 from tests.mutants.document import ON_REAL_PROCESSES, put
 
-HEAD = """The same agents as real processes (`netns`), with the faults that these can have, in runs with
-nothing but the default settings, but for the number of nodes where it is said. *Runs* is how many it took, of
-three at most. In proconsul as it is
-the same runs found {control}.
+HEAD = """Here the same agents run as real processes (`netns`), under the faults of that world. All settings
+are defaults, except the number of nodes where given. *Runs* is the number of runs needed, up to three.
+On unmodified proconsul the same runs found {control}.
 
 Written by `python -m benchmarks.real_mutants`.
 """

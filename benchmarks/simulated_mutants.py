@@ -24,12 +24,13 @@ from tests.mutants.document import IN_WHOLE_AGENTS, put
 
 FOUND = Path("tests/mutants/found")
 
-HEAD = """The same bugs in agents as they are, with shell, disk, network and clients, in the simulator: a
-run is some fifteen seconds of a workload under faults, and what finds the bug is an invariant of the
-cores, or a checker of what the clients saw. *Seeds* is how many were tried, from 0 on, until one found
-it, and the processor time that took; *shrunk to* what `splitbrain shrink` left of it within {runs} runs.
-4, 15 and 16 were shrunk for longer: these scenarios are in `tests/mutants/found/`. Those without a number
-are not of the list.
+HEAD = """Here the same bugs run in the simulator in complete agents, with shell, disk, network and clients. A
+run is about fifteen seconds of a workload under faults. Either a core invariant or a history checker finds
+the bug. Bugs without a number are additions to the numbered list.
+
+- *Seeds* is the number of seeds tried, starting at 0, until one found the bug. *Time* is processor time.
+- *Shrunk to* is the result of `splitbrain shrink` within {runs} runs. Bugs 4, 15 and 16 were shrunk for
+  longer; their scenarios are in `tests/mutants/found/`.
 
 Written by `python -m benchmarks.simulated_mutants`.
 """
@@ -79,7 +80,7 @@ def main() -> int:
     if unknown:
         parser.error(f"no such mutants: {', '.join(sorted(unknown))}")
     rows = [
-        "| | The bug | Workload, faults | Seeds | | Found by | Shrunk to |",
+        "| | The bug | Workload, faults | Seeds | Time | Found by | Shrunk to |",
         "|---|---|---|---|---|---|---|",
     ]
     for mutant in sorted(chosen, key=lambda one: (one.number == 0, one.number)):

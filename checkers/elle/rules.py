@@ -34,69 +34,70 @@ class Rule(NamedTuple):
 
 METHODS: Mapping[Name, Method] = {
     "cycles": Method(
-        "whom each read names, and in which order lists were read: nothing goes in a circle, and nobody read "
-        "what failed or was not over",
+        "the dependencies from each read's writer and from list order have no cycle, and there are no "
+        "aborted or intermediate reads",
         "nothing",
         "O(n)",
     ),
     "sight": Method(
-        "who saw a transaction that wrote a key reads that write or a newer one: some order of commits "
-        "agrees with that, or none does",
+        "some commit order exists in which a reader that observed a transaction reads its writes or newer "
+        "ones",
         "more than a billion transactions × clients, under PRAM and causal",
         "O(n^1.5); O(n × clients) for PRAM and causal",
     ),
     "guarantee": Method(
-        "what one client did with each key, inside transactions and from one to the next, and the order of "
-        "versions that this demands",
-        "lists that were read in several orders; of several guarantees, some that PRAM or causal would prove",
+        "each client's operations on each key, within and across transactions, and the version order that "
+        "they require",
+        "lists read in conflicting orders; some combinations of guarantees that only PRAM or causal would "
+        "prove",
         "O(n); O(n × clients) for several",
     ),
     "order": Method(
-        "some order of the transactions explains all, or none does; where nobody saw which write was first, "
-        "one is looked for",
-        "if half a second was not enough, or there are more than 5,000 transactions, of which not even a few "
-        "prove that there is none",
+        "some order of the transactions explains the history; unobserved write orders are searched",
+        "searches longer than half a second; above 5,000 transactions, if neither an order nor a small "
+        "counterexample is found",
         "O(n) for lists, O(n × clients) for registers",
     ),
     "halves": Method(
-        "as order, with the reads and the writes of each transaction as two that follow each other",
+        "as order, with each transaction split into its reads followed by its writes",
         "as order",
         "twice that of order",
     ),
     "neighbours": Method(
-        "broken if a weaker model is, or an anomaly that it forbids was found; held if a stronger one is",
-        "what keeps the weaker models and breaks the stronger ones",
-        "that of these",
+        "violated if a weaker model is violated or a forbidden anomaly is found; holds if a stronger model "
+        "holds",
+        "histories that satisfy the weaker models and violate the stronger ones",
+        "that of those models",
     ),
 }
 
 RULES: Mapping[str, Rule] = {
-    "read-uncommitted": Rule("cycles", "writes of two transactions are not mixed"),
-    "read-committed": Rule("cycles", "nobody reads what was not committed, or not yet"),
-    "monotonic-atomic-view": Rule("sight", "who has read of a transaction sees all of it from then on"),
-    "monotonic-view": Rule("neighbours", "monotonic-atomic-view, and all that the transaction depends on"),
-    "monotonic-snapshot-read": Rule("neighbours", "each read is of a snapshot, and they get no older"),
-    "cursor-stability": Rule("neighbours", "nobody writes what a transaction has read and will write"),
-    "consistent-view": Rule("neighbours", "all reads are of one consistent state"),
-    "forward-consistent-view": Rule("neighbours", "consistent-view, maybe of a state after the beginning"),
-    "read-atomic": Rule("sight", "who reads of a transaction sees all of it"),
+    "read-uncommitted": Rule("cycles", "the writes of two transactions do not interleave"),
+    "read-committed": Rule("cycles", "reads see only committed writes"),
+    "monotonic-atomic-view": Rule("sight", "after seeing part of a transaction, a reader sees all of it"),
+    "monotonic-view": Rule("neighbours", "monotonic-atomic-view, including the transaction's dependencies"),
+    "monotonic-snapshot-read": Rule("neighbours", "each read sees a snapshot no older than the last"),
+    "cursor-stability": Rule("neighbours", "no other write comes between a read and its update"),
+    "consistent-view": Rule("neighbours", "all reads see one consistent state"),
+    "forward-consistent-view": Rule("neighbours", "consistent-view; the state may be newer than the start"),
+    "read-atomic": Rule("sight", "a reader sees all of a transaction or none of it"),
     "ROLA": Rule("neighbours", "read-atomic, and no update is lost"),
-    "causal-cerone": Rule("sight", "who reads of a transaction sees all of it, and all that it saw"),
-    "prefix": Rule("halves", "who sees a transaction sees all that was committed before it"),
+    "causal-cerone": Rule("sight", "read-atomic, including everything that the transaction saw"),
+    "prefix": Rule("halves", "a reader that sees a transaction sees all earlier commits"),
     "parallel-snapshot-isolation": Rule("neighbours", "causal-cerone, and no update is lost"),
-    "repeatable-read": Rule("order", "serializable, but for predicates"),
-    "update-serializable": Rule("neighbours", "who writes is serializable, and each reader with them"),
-    "snapshot-isolation": Rule("order", "reads are of one moment, and who writes the same does not overlap"),
-    "serializable": Rule("order", "all is as if one transaction came after the other"),
+    "repeatable-read": Rule("order", "serializable, except for predicates"),
+    "update-serializable": Rule("neighbours", "the writers are serializable together with any one reader"),
+    "snapshot-isolation": Rule("order", "reads see one snapshot; writers of a key do not overlap"),
+    "serializable": Rule("order", "transactions appear to run one at a time"),
     "strong-session-read-uncommitted": Rule("cycles", "read-uncommitted, in each client's order"),
     "strong-session-read-committed": Rule("cycles", "read-committed, in each client's order"),
     "strong-session-monotonic-atomic-view": Rule(
         "sight", "monotonic-atomic-view, in each client's order (AWDIT: read committed)"
     ),
     "strong-session-read-atomic": Rule(
-        "sight", "read-atomic, and clients see what they did (AWDIT: read atomic)"
+        "sight", "read-atomic, and clients see their own writes (AWDIT: read atomic)"
     ),
-    "PRAM": Rule("sight", "who sees something of a client sees all that it did before"),
+    "PRAM": Rule("sight", "a reader that sees a client's write sees its earlier writes"),
     "causal": Rule("sight", "PRAM, and all that the client had seen (AWDIT: causal consistency)"),
     "strong-session-snapshot-isolation": Rule("order", "snapshot-isolation, in each client's order"),
     "strong-session-serializable": Rule("order", "serializable, in each client's order"),
@@ -104,10 +105,10 @@ RULES: Mapping[str, Rule] = {
     "strong-read-committed": Rule("cycles", "read-committed, in real time"),
     "strong-snapshot-isolation": Rule("order", "snapshot-isolation, in real time"),
     "strict-serializable": Rule("order", "serializable, in real time"),
-    "read-your-writes": Rule("guarantee", "a client reads what it wrote, or something newer"),
-    "monotonic-reads": Rule("guarantee", "what a client reads does not get older"),
-    "monotonic-writes": Rule("guarantee", "a client's writes come in its order"),
-    "writes-follow-reads": Rule("guarantee", "a client's writes come after what it had read"),
+    "read-your-writes": Rule("guarantee", "a client reads its own write or a newer one"),
+    "monotonic-reads": Rule("guarantee", "a client's reads never go back to older versions"),
+    "monotonic-writes": Rule("guarantee", "a client's writes take effect in the order issued"),
+    "writes-follow-reads": Rule("guarantee", "a client's writes come after the versions it has read"),
 }
 
 
@@ -140,7 +141,7 @@ def page() -> str:
         names.setdefault(name, []).append(other)
     return "\n".join(
         [
-            "| decided by | what | unknown | cost |",
+            "| decided by | checks | left unknown | cost |",
             "|---|---|---|---|",
             *(f"| **{name}** | {' | '.join(method)} |" for name, method in METHODS.items()),
             "",

@@ -18,7 +18,7 @@ from splitbrain.impl.state import StateMachine, encode_command
 
 
 class KeepsNoLockDelay(StateMachine):
-    """53. The lock-delay is not kept."""
+    """53. The lock-delay is not enforced."""
 
     def apply(self, index: int, data: bytes) -> Any:
         command = self.decode(data)
@@ -43,7 +43,7 @@ class Wall:
 
 
 class EndsSessionsByTheWallClock(Agent):
-    """How long a session has been silent is told by the wall clock, which may jump."""
+    """Session timeouts use the wall clock, which may jump."""
 
     async def start(self) -> None:
         await super().start()
@@ -52,7 +52,7 @@ class EndsSessionsByTheWallClock(Agent):
 
 
 class FreesNothing(StateMachine):
-    """56. A session is destroyed, and its locks stay."""
+    """56. A destroyed session keeps its locks."""
 
     def apply(self, index: int, data: bytes) -> Any:
         command = self.decode(data)
@@ -64,7 +64,7 @@ class FreesNothing(StateMachine):
 
 
 class ForgetsWhatIsGone(StateMachine):
-    """59. A query's index goes back: that of a service whose last instance is deregistered."""
+    """59. A service's query index decreases when its last instance is deregistered."""
 
     def apply(self, index: int, data: bytes) -> Any:
         result = super().apply(index, data)
@@ -82,7 +82,7 @@ class _TellsOnce(Local):
 
 
 class NeverRepairs(Agent):
-    """An agent that could not tell the catalog what it has does not try again (breaks anti-entropy)."""
+    """An agent does not retry a failed catalog sync (breaks anti-entropy)."""
 
     def __init__(self, *parts: Any, **others: Any) -> None:
         super().__init__(*parts, **others)
@@ -90,7 +90,7 @@ class NeverRepairs(Agent):
 
 
 class TakesTheDeadForAlive(Agent):
-    """Services of failed nodes stay among those that are well (a stale view of health)."""
+    """Services of failed nodes are still listed as healthy (a stale view of health)."""
 
     def members(self) -> list[Member]:
         return [

@@ -14,7 +14,7 @@ from splitbrain.impl.server.requests import DEFAULT, Options, Reply, Request, Re
 
 
 class SendsAgainAcross(Agent):
-    """What another datacenter has not answered in a second is sent there again, writes as well."""
+    """Requests to another datacenter, including writes, are resent after a second without an answer."""
 
     async def request(self, request: Request[Any], options: Options = DEFAULT) -> Reply[Any]:
         if options.datacenter not in ("", self.config.datacenter):
@@ -27,7 +27,7 @@ class SendsAgainAcross(Agent):
 
 
 class AnswersForOthers(Agent):
-    """A server that nobody answers in another datacenter says what it has itself."""
+    """A server answers from its own data when the other datacenter does not respond."""
 
     async def request(self, request: Request[Any], options: Options = DEFAULT) -> Reply[Any]:
         try:
@@ -39,7 +39,7 @@ class AnswersForOthers(Agent):
 
 
 class AsksItself(Agent):
-    """The datacenter that a lost service is looked for in is the one that has lost it."""
+    """Failover looks for a lost service in the datacenter that lost it."""
 
     async def start(self) -> None:
         await super().start()
@@ -47,7 +47,7 @@ class AsksItself(Agent):
 
 
 class OvershootsItsPlace(Gossip):
-    """Each probe moves an agent four times as far as its coordinate is wrong."""
+    """Each probe moves an agent's coordinate by four times its error."""
 
     def __init__(self, *given: Any) -> None:
         super().__init__(*given)

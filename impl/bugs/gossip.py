@@ -16,21 +16,21 @@ from splitbrain.impl.gossip.wire import Ack, Alive, Dead, Kind, NodeState, Suspe
 
 
 class NeverRefutes(Gossip):
-    """Who is accused says nothing (breaks refutation, SWIM section 4.2)."""
+    """An accused member never refutes (breaks SWIM section 4.2)."""
 
     def _refute(self, accused_incarnation: int) -> None:
         """Say nothing."""
 
 
 class RefutesFromItsOwnIncarnation(Gossip):
-    """63. A refutation counts on from the member's own incarnation, however high the accusation's was."""
+    """63. A refutation increments the member's own incarnation and ignores the accusation's."""
 
     def _refute(self, accused_incarnation: int) -> None:
         super()._refute(self._me.incarnation)
 
 
 class ForgetsLaterDeaths(Gossip):
-    """64. That the dead died at a higher incarnation is not remembered: older news bring them back."""
+    """64. The higher incarnation of a dead member is not recorded, so older messages revive it."""
 
     def _dead(self, news: Dead) -> None:
         node = self._table.get(news.node)
@@ -46,14 +46,14 @@ class BelievesOldLife(Gossip):
 
 
 class BuriesByHearsay(Gossip):
-    """71. Whom the other side of a push/pull calls dead is dead here as well, without a suspicion."""
+    """71. A member that a push/pull peer reports dead is marked dead without being suspected first."""
 
     def _merge_dead(self, state: NodeState) -> None:
         self._dead(Dead(state.incarnation, state.name, self.name))
 
 
 class TakesLeavingForFailing(Gossip):
-    """73. Who leaves is counted among the failed."""
+    """73. A member that leaves is marked as failed."""
 
     def _dead(self, news: Dead) -> None:
         super()._dead(Dead(news.incarnation, news.node, self.name if news.node != self.name else news.node))
@@ -63,14 +63,14 @@ class TakesLeavingForFailing(Gossip):
 
 
 class LetsNamesBeTaken(Gossip):
-    """77. A name is believed to live wherever somebody says so, while its owner is alive elsewhere."""
+    """77. A name can be claimed from a new address while its owner is alive."""
 
     def _may_move(self, node: Node) -> bool:
         return True
 
 
 class NeverLetsNamesMove(Gossip):
-    """77. A name whose owner has left is never believed to live at another address."""
+    """77. A name cannot move to a new address after its owner has left."""
 
     def _may_move(self, node: Node) -> bool:
         return False
@@ -80,14 +80,14 @@ class NeverLetsNamesMove(Gossip):
 
 
 class NoIndirectProbes(Gossip):
-    """67. Nobody else is asked to probe."""
+    """67. There are no indirect probes."""
 
     def _indirect_probe(self, probe: _Probe) -> None:
         pass
 
 
 class ProbesAtRandom(Gossip):
-    """76. Whom to probe is drawn anew each time, so that some are not probed for long."""
+    """76. Probe targets are picked at random, so some members go unprobed for a long time."""
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -96,7 +96,7 @@ class ProbesAtRandom(Gossip):
 
 
 class TakesAnyAck(Gossip):
-    """68. An ack ends the probe under way, whichever it answers."""
+    """68. Any ack completes the current probe, even an ack for another probe."""
 
     def _take_ack(self, ack: Ack) -> None:
         sequence = ack.sequence if self._probe is None else self._probe.sequence
@@ -104,14 +104,14 @@ class TakesAnyAck(Gossip):
 
 
 class NeverDoubtsItself(Gossip):
-    """69. No awareness score (Lifeguard): who is slow itself goes on accusing others at full speed."""
+    """69. No awareness score (Lifeguard): a slow member keeps accusing others at full speed."""
 
     def _change_health(self, delta: int) -> None:
         pass
 
 
 class RestartsSuspicions(Gossip):
-    """70. Each confirmation of a suspicion gives the suspect its time anew."""
+    """70. Each confirmation of a suspicion restarts its timer."""
 
     def _suspect(self, news: Suspect) -> None:
         trial = self._trials.get(news.node)
@@ -128,14 +128,14 @@ class RestartsSuspicions(Gossip):
 
 
 class SaysThingsOnce(Gossip):
-    """74. A broadcast is sent once by each member, however many there are."""
+    """74. Each member sends a broadcast only once, regardless of cluster size."""
 
     def _retransmit_limit(self) -> int:
         return 1
 
 
 class WritesCountsInOneByte(Gossip):
-    """75. More than 255 messages go into a packet, whose count has one byte."""
+    """75. A packet can hold more than 255 messages, which overflows its one-byte count."""
 
     def _take_broadcasts(self, bytes_free: int, count_max: int) -> list[bytes]:
         return super()._take_broadcasts(bytes_free, 10_000)

@@ -34,7 +34,7 @@ from splitbrain.impl.raft.progress import Progress
 
 
 class RepliesToVotesBeforeSync(Raft):
-    """1. The reply to a vote request leaves before term and vote are on disk."""
+    """1. The reply to a vote request is sent before term and vote are on disk."""
 
     def _when_synced(self, message: Message) -> None:
         if isinstance(message, VoteReply):
@@ -44,8 +44,8 @@ class RepliesToVotesBeforeSync(Raft):
 
 
 class ForgetsVotes(Raft):
-    """2. The vote is not written down, only the term. (Nor does a server keep still for a while when it
-    starts: that alone would nearly hide it.)"""
+    """2. The term is persisted, but the vote is not. (The quiet period after a restart is also removed, since
+    it would nearly hide the bug.)"""
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -59,21 +59,21 @@ class ForgetsVotes(Raft):
 
 
 class VotesTwice(Raft):
-    """3. No record of the vote is kept: everyone who asks in a term gets one."""
+    """3. Votes are not recorded, so every candidate in a term gets one."""
 
     def _grants_vote(self, message: RequestVote) -> bool:
         return message.term == self.term and self._log_is_up_to_date(message)
 
 
 class SkipsLogFreshness(Raft):
-    """4. A vote is given whatever the candidate's log has."""
+    """4. A vote is granted without checking that the candidate's log is up to date."""
 
     def _log_is_up_to_date(self, message: RequestVote | RequestPreVote) -> bool:
         return True
 
 
 class AcceptsStaleTerms(Raft):
-    """6. AppendEntries of a past term is taken for one of the present."""
+    """6. AppendEntries from an old term is accepted as current."""
 
     def _on_append_entries(self, message: AppendEntries) -> None:
         super()._on_append_entries(msgspec.structs.replace(message, term=self.term))
@@ -86,7 +86,7 @@ class AcceptsStaleTerms(Raft):
 
 
 class CountsPreVotesAsVotes(Raft):
-    """8. A candidate counts pre-votes that come late as votes."""
+    """8. A candidate counts late pre-votes as votes."""
 
     def _on_pre_vote_reply(self, message: PreVoteReply) -> None:
         if self.role in (Role.PRE_CANDIDATE, Role.CANDIDATE) and message.granted:
@@ -94,7 +94,7 @@ class CountsPreVotesAsVotes(Raft):
 
 
 class CountsVotesOfNonvoters(Raft):
-    """11. Non-voters are asked for votes, and theirs count like others'."""
+    """11. Non-voters are asked for votes, and their votes count."""
 
     def _start_election(self, transfer: bool = False) -> None:
         super()._start_election(transfer)
@@ -121,7 +121,7 @@ class TimesOutAtOnce(Raft):
 
 
 class CampaignsWithoutAsking(Raft):
-    """13. No pre-vote: who hears no leader begins a new term, again and again."""
+    """13. No pre-vote: a server that hears no leader keeps starting new terms."""
 
     def _ask_for_pre_votes(self) -> None:
         self._start_election()
@@ -131,8 +131,8 @@ class CampaignsWithoutAsking(Raft):
 
 
 class SaysNothingWhenElected(Raft):
-    """26. A leader begins its term without an entry of its own: until somebody writes, it cannot tell what
-    is committed."""
+    """26. A new leader appends no entry of its own, so it does not know the commit index until a client
+    writes."""
 
     def _append(self, kind: EntryKind, data: bytes) -> int:
         # The first ones begin as they should, or no cluster would come into being.
@@ -148,7 +148,8 @@ class CommitsOldTermsByCounting(Raft):
 
 
 class AcknowledgesBeforeReplication(Raft):
-    """The leader commits what its own disk has (breaks the commit rule of Raft section 5.3)."""
+    """The leader commits entries once they are on its own disk (breaks the commit rule of Raft section
+    5.3)."""
 
     def _maybe_commit(self) -> None:
         index = self._own_match_index()
@@ -178,14 +179,14 @@ class RefusesBeforeSync(Raft):
 
 
 class CountsItselfUnsynced(Raft):
-    """17. The leader counts itself for what is not on its disk yet."""
+    """17. The leader counts itself toward the quorum for entries that are not yet on its disk."""
 
     def _own_match_index(self) -> int:
         return self._log.last_index
 
 
 class KeepsConflictingEntries(Raft):
-    """18. Entries that conflict with the leader's stay, and the new ones follow them."""
+    """18. A follower keeps conflicting entries and appends the new ones after them."""
 
     def _store(self, entries: tuple[Entry, ...]) -> None:
         new = tuple(entry for entry in entries if entry.index > self._log.last_index)
@@ -194,7 +195,7 @@ class KeepsConflictingEntries(Raft):
 
 
 class IgnoresPreviousTerm(Raft):
-    """20. Whether the logs agree before the new entries is judged by the index alone."""
+    """20. The log consistency check compares the previous index but not its term."""
 
     def _matches(self, message: AppendEntries) -> bool:
         return message.previous_index <= self._log.last_index
@@ -210,7 +211,7 @@ class MatchesOnSending(Raft):
 
 
 class AppliesBeforeCommit(Raft):
-    """24. What is in the log is applied, committed or not."""
+    """24. Entries are applied before they are committed."""
 
     def take(self) -> Effects:
         self._commit_to(self._log.last_index)
@@ -221,14 +222,14 @@ class AppliesBeforeCommit(Raft):
 
 
 class DropsAcknowledgedSuffix(Raft):
-    """29. A snapshot replaces the whole log, also entries beyond it that were acknowledged."""
+    """29. A snapshot replaces the whole log, including acknowledged entries beyond it."""
 
     def _describes_prefix(self, message: InstallSnapshot) -> bool:
         return False
 
 
 class LabelsSnapshotsWithCommit(Raft):
-    """30. A snapshot of what is applied passes for one of what is committed."""
+    """30. A snapshot of the applied state is labelled with the commit index."""
 
     def compact(self, snapshot: Snapshot) -> None:
         index = max(snapshot.index, self.commit_index)
@@ -241,14 +242,14 @@ class LabelsSnapshotsWithCommit(Raft):
 
 
 class CountsItselfOnceRemoved(Raft):
-    """41. A leader that is no member any more still counts itself in majorities (thesis 4.2.2)."""
+    """41. A removed leader still counts itself in majorities (thesis 4.2.2)."""
 
     def _agreed(self, own: int, others: list[int]) -> int:
         return super()._agreed(own, others if self._is_voter else [*others, own])
 
 
 class OmitsMembershipFromSnapshots(Raft):
-    """32. A snapshot carries the configuration of the one before it."""
+    """32. A snapshot carries the previous snapshot's configuration."""
 
     def configuration_at(self, index: int) -> Configuration:
         return super().configuration_at(self.snapshot_index())
@@ -273,7 +274,7 @@ class KeepsTruncatedConfiguration(Raft):
 
 
 class CountsContactOfNonvoters(Raft):
-    """42. Lease and check-quorum count whoever answers, voter or not."""
+    """42. Lease and check-quorum count replies from non-voters."""
 
     def lease_is_valid(self, now_ns: int) -> bool:
         return bool(self._of_everyone(super().lease_is_valid, now_ns))
@@ -289,7 +290,7 @@ class CountsContactOfNonvoters(Raft):
 
 
 class AcceptsWritesWhileHandingOver(Raft):
-    """43. Proposals are taken while leadership is being transferred."""
+    """43. Proposals are accepted while leadership is being transferred."""
 
     def _check_may_propose(self) -> None:
         if self.role is not Role.LEADER:
@@ -300,8 +301,8 @@ class AcceptsWritesWhileHandingOver(Raft):
 
 
 class KeepsLeaseWhileHandingOver(Raft):
-    """50. A leader answers by its lease while another is being made the leader, whom the voters do not keep
-    waiting."""
+    """50. A leader serves lease reads during a leadership transfer, when voters do not wait for the lease to
+    expire."""
 
     def lease_is_valid(self, now_ns: int) -> bool:
         target, self.transfer_target = self.transfer_target, None
@@ -311,7 +312,7 @@ class KeepsLeaseWhileHandingOver(Raft):
 
 
 class ReadsWithoutQuorumRound(Raft):
-    """44. A read is confirmed by the leader's belief to be leader."""
+    """44. The leader confirms a read without a quorum round."""
 
     def _confirmed_round(self) -> int:
         return self._round
@@ -326,7 +327,7 @@ class ReadsBeforeOwnTermCommit(Raft):
 
 
 class LeasesWithoutMargin(Raft):
-    """48. The lease lasts as long as others keep still, by a clock that may be slower than theirs."""
+    """48. The lease has no margin for a leader whose clock is slower than the others'."""
 
     def lease_is_valid(self, now_ns: int) -> bool:
         margin_ns = self._config.heartbeat_timeout_ns - self._config.leader_lease_timeout_ns

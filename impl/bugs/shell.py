@@ -31,7 +31,8 @@ from splitbrain.impl.storage import format as log
 
 
 class ReadsWithoutQuorum(Driver):
-    """44. A consistent read is answered by whoever believes to lead, and a leader believes it for ever."""
+    """44. Any server that believes it leads answers consistent reads, and an isolated leader never steps
+    down."""
 
     def __init__(self, core: Raft, *others: Any) -> None:
         super().__init__(core, *others)
@@ -43,7 +44,7 @@ class ReadsWithoutQuorum(Driver):
 
 
 class AnswersWithoutLease(Driver):
-    """51. A default read is answered from what this server has, without asking whether it still leads."""
+    """51. A server answers default reads from local state without checking that it still leads."""
 
     def has_lease(self) -> bool:
         return True
@@ -57,8 +58,8 @@ class _ByTheWall(Driver):
 
 
 class GoesByTheWall(Agent):
-    """No bug as long as no wall clock jumps, or goes at half the speed of another: that is the margin of a
-    lease. (Of a real machine's clocks only this one can be made slow.)"""
+    """Raft uses the wall clock. This is safe unless a wall clock jumps or runs at half the speed of another,
+    which is the lease's margin. (Only the wall clock can be slowed on a real machine.)"""
 
     core: type[Raft] = Raft
 
@@ -67,13 +68,13 @@ class GoesByTheWall(Agent):
 
 
 class LeasesWithoutMarginByTheWall(GoesByTheWall):
-    """48. The lease lasts as long as others keep still, by a clock that may be slower than theirs."""
+    """48. The lease has no margin for a leader whose clock is slower than the others'."""
 
     core = LeasesWithoutMargin
 
 
 class ReadsWithoutQuorumRoundByTheWall(GoesByTheWall):
-    """44. A read is confirmed by the leader's belief to be leader."""
+    """44. The leader confirms a read without a quorum round."""
 
     core = ReadsWithoutQuorumRound
 
@@ -82,7 +83,7 @@ class ReadsWithoutQuorumRoundByTheWall(GoesByTheWall):
 
 
 class ChecksWhenProposed(Driver):
-    """52. A compare-and-set is compared when it is proposed, and only set when it is applied."""
+    """52. A compare-and-set is checked when it is proposed, not when it is applied."""
 
     async def propose(self, command: bytes) -> Any:
         decoded = self.machine.decode(command)
@@ -95,7 +96,7 @@ class ChecksWhenProposed(Driver):
 
 
 class AppliesByChance(StateMachine):
-    """62. What a command does depends on where it is applied."""
+    """62. A command's effect depends on the server that applies it."""
 
     def apply(self, index: int, data: bytes) -> Any:
         command = self.decode(data)
@@ -119,7 +120,7 @@ class ForgetsSessions(StateMachine):
 
 
 class ChecksTransactionsWhenProposed(Driver):
-    """52. What a transaction expects of keys is checked when it is proposed, not when it is applied."""
+    """52. A transaction's guards are checked when it is proposed, not when it is applied."""
 
     async def propose(self, command: bytes) -> Any:
         decoded = self.machine.decode(command)
@@ -149,7 +150,7 @@ class _KeepsParts(Store):
 
 
 class AppliesTransactionsInPart(StateMachine):
-    """61. What succeeds of a transaction stays, though another part of it fails."""
+    """61. A failed transaction is partly applied."""
 
     def __init__(self, schemas: Any, commands: Any) -> None:
         super().__init__(schemas, commands)
@@ -157,7 +158,7 @@ class AppliesTransactionsInPart(StateMachine):
 
 
 class ReadsTransactionsAnywhere(Agent):
-    """51. A transaction that only reads is answered by whichever server is asked, from what it has."""
+    """51. Any server answers read-only transactions from its local state."""
 
     async def request(self, request: Request[Any], options: RequestOptions = DEFAULT) -> Reply[Any]:
         if isinstance(request, txn.Read):
@@ -191,7 +192,7 @@ class _LateWatches(Watches):
 
 
 class WatchesTooLate(StateMachine):
-    """57. A blocking query looks first and registers its watch then: a change in between wakes nobody."""
+    """57. A blocking query reads before it registers its watch, so it misses a change in between."""
 
     def __init__(self, schemas: Any, commands: Any) -> None:
         super().__init__(schemas, commands)
@@ -292,14 +293,14 @@ class BelievesItsDisk(_OnAnotherDisk):
 
 
 class RenamesBeforeSyncing(_OnAnotherDisk):
-    """82. A file takes the place of another before its content is on the disk."""
+    """82. A file is renamed into place before its content is synced."""
 
     disk = _RenamedTooEarly
 
 
 class ForgetsFolders(Agent):
-    """81. A directory is not synced after a rename. (Here every write is renamed into its place: few are
-    otherwise.)"""
+    """81. A directory is not synced after a rename. (Renames are normally rare, so here every write uses
+    one.)"""
 
     def __init__(self, config: AgentConfig, ports: Ports, **parts: Any) -> None:
         from splitbrain.impl import system  # there is none in the simulator
@@ -312,6 +313,6 @@ class ForgetsFolders(Agent):
 
 
 class CallsFullDisksSuccess(_OnAnotherDisk):
-    """85. A write that the disk had no room for is reported as done."""
+    """85. A write to a full disk is reported as successful."""
 
     disk = _NeverFull

@@ -12,7 +12,7 @@ from splitbrain.impl.state import StateMachine
 
 
 class RestoresIntoOldState(StateMachine):
-    """34. A snapshot is added to what is there: deleted keys return."""
+    """34. A snapshot is merged into the existing state, so deleted keys return."""
 
     def restoring(self, data: bytes) -> Iterator[None]:
         pairs = self.store[PAIRS]
@@ -22,7 +22,7 @@ class RestoresIntoOldState(StateMachine):
 
 
 class CountsWritesByKey(StateMachine):
-    """60. A ModifyIndex counts the writes to its key: once that was deleted, it begins anew."""
+    """60. ModifyIndex counts the writes to its key, so it restarts after a delete."""
 
     def apply(self, index: int, data: bytes) -> Any:
         pairs, command = self.store[PAIRS], self.decode(data)

@@ -162,14 +162,13 @@ MUTANTS: tuple[Mutant, ...] = (
 )
 
 MISSED = (
-    "2 (`ForgetsVotes`) takes two candidates of one term, and a voter that falls and is back before the "
-    "second one asks. While traps for votes still caught candidates with their own vote, two of a "
-    "hundred seeds (swarm, crash-point) found it; since then 60 of crash-point,disk, as many with three "
-    "servers, 80 of crash-point,kill,disk, and 160 with nothing but slow disks and traps for votes have "
-    "not. Bare cores find it.\n\n"
-    "13 (`CampaignsWithoutAsking`) costs an election when a server that heard nothing hears again, which no "
-    "promise to clients forbids: 50 seeds of partition came back in time. The drill of bare cores that "
-    "demands an undisturbed leader finds it."
+    "Bug 2 (`ForgetsVotes`) needs two candidates in one term, and a voter that crashes and restarts "
+    "between their requests. These seeds did not find it: 60 of crash-point,disk, 60 more with three "
+    "servers, 80 of crash-point,kill,disk, and 160 with only slow disks and crash points at votes. With "
+    "crash points that also fired on a candidate's own vote, 2 of 100 seeds did (swarm, crash-point). Bare "
+    "cores find it.\n\nBug 13 (`CampaignsWithoutAsking`) causes an extra election when an isolated server "
+    "reconnects. That breaks no promise to clients: 50 seeds of partition recovered in time. The bare-core "
+    "drill that requires an undisturbed leader finds it."
 )
 """What is known not to be found, in words."""
 

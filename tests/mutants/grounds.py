@@ -72,7 +72,7 @@ def simulate(system: System, seed: int, setting: Setting, machine: Callable[[], 
 
 
 def mixed_faults(system: System, seed: int) -> None:
-    """Whatever `swarm` draws."""
+    """A random mix of faults from `swarm`."""
     simulate(system, seed, swarm(Random(f"{seed} swarm")))
 
 
@@ -81,7 +81,7 @@ WRITES = Load(proposal_interval_ns=20 * MILLISECOND_NS, read_interval_ns=0)
 
 
 def contested_elections(system: System, seed: int) -> None:
-    """Leaders fall at once, requests come late, and voters lose power while they vote, or just after."""
+    """Leaders crash immediately, requests are delayed, and voters lose power during or just after a vote."""
     when: Moment = "written" if seed % 2 else "sent"
     faults = Faults(
         loss=0.1,
@@ -97,7 +97,7 @@ def contested_elections(system: System, seed: int) -> None:
 
 
 def short_reigns(system: System, seed: int) -> None:
-    """Leaders fall before they have replicated what their predecessors left, one entry at a time."""
+    """Entries replicate one at a time, and leaders crash before replicating their predecessors' entries."""
     faults = Faults(delay_ns_max=10 * MILLISECOND_NS, leader_life_ns_max=60 * MILLISECOND_NS)
     config = replace(HASTY, append_entries_max=1, append_in_flight_max=1, trailing_entries=50)
     simulate(system, seed, Setting(servers=3, config=config, faults=faults, load=WRITES))
@@ -115,7 +115,7 @@ def slow_disks(system: System, seed: int) -> None:
 
 
 def many_snapshots(system: System, seed: int) -> None:
-    """Logs are compacted all the time; who was asleep needs a snapshot, while old messages still come in."""
+    """Logs are compacted constantly. Paused servers need a snapshot while old messages still arrive."""
     simulate(system, seed, SNAPSHOTS)
 
 
@@ -179,7 +179,7 @@ def idle_observers(system: System, seed: int) -> None:
 
 
 def skewed_clocks(system: System, seed: int) -> None:
-    """Clocks as different as the lease's margin allows, and leaders that sleep or are cut off."""
+    """Clocks differ as much as the lease's margin allows, and leaders are paused or isolated."""
     faults = Faults(
         leader_life_ns_max=150 * MILLISECOND_NS,
         pause_interval_ns=100 * MILLISECOND_NS,
@@ -190,7 +190,7 @@ def skewed_clocks(system: System, seed: int) -> None:
 
 
 def changing_members(system: System, seed: int) -> None:
-    """Members come and go, also while those who decide it are cut off from each other."""
+    """Members are added and removed, even during partitions."""
     faults = Faults(
         leader_life_ns_max=60 * MILLISECOND_NS,
         membership_interval_ns=20 * MILLISECOND_NS,
@@ -200,13 +200,13 @@ def changing_members(system: System, seed: int) -> None:
 
 
 def handing_over(system: System, seed: int) -> None:
-    """Leaders hand over all the time, also to those whom the message does not reach."""
+    """Leaders constantly transfer leadership, even to unreachable servers."""
     faults = Faults(loss=0.1, transfer_interval_ns=50 * MILLISECOND_NS)
     simulate(system, seed, Setting(servers=3, faults=faults, load=IDLE))
 
 
 def new_servers(system: System, seed: int) -> None:
-    """Empty servers become members, and lose power while the first term that they hear of is written."""
+    """Empty servers become members, and lose power while writing their first term."""
     faults = Faults(
         sync_ns_max=5 * MILLISECOND_NS,
         power_cuts=(PowerCut("term", "written", 0.5),),
@@ -223,7 +223,7 @@ STEADY = Faults(delay_ns_min=2 * MILLISECOND_NS, delay_ns_max=2 * MILLISECOND_NS
 
 
 def a_leader_fails(system: System, seed: int) -> None:
-    """Of five, all with the same delay to each other. Another leads within six election timeouts."""
+    """Five servers have equal link delays. A new leader must emerge within six election timeouts."""
     cluster = Cluster(seed, Setting(servers=5, faults=STEADY), core=system.raft)
     cluster.advance(1000 * MILLISECOND_NS)
     _demand(cluster.leaders(), "Liveness", "nobody leads after ten election timeouts")
@@ -233,8 +233,7 @@ def a_leader_fails(system: System, seed: int) -> None:
 
 
 def leaders_that_leave(system: System, seed: int) -> None:
-    """Each leader removes itself, while a fourth of the messages is lost: what it writes until others know
-    of it may reach one of them alone."""
+    """Each leader removes itself under 25% message loss, so its last entries may reach only one server."""
     load = Load(proposal_interval_ns=2 * MILLISECOND_NS, read_interval_ns=0)
     cluster = Simulation(seed, Setting(servers=4, faults=Faults(loss=0.25), load=load), core=system.raft)
     for _ in range(10):
@@ -250,7 +249,7 @@ def leaders_that_leave(system: System, seed: int) -> None:
 
 
 def a_quiet_failover(system: System, seed: int) -> None:
-    """Nobody writes any more when the leader fails. The next one answers a read all the same."""
+    """The leader fails after writes have stopped. The next leader must still answer a read."""
     cluster = Simulation(seed, Setting(servers=3, faults=STEADY, load=WRITES), core=system.raft)
     cluster.run(1000 * MILLISECOND_NS)
     cluster.crash(cluster.servers[cluster.leader().id])
@@ -265,7 +264,7 @@ def a_quiet_failover(system: System, seed: int) -> None:
 
 
 def a_deaf_server_hears_again(system: System, seed: int) -> None:
-    """It heard nobody for ten election timeouts, and everybody could hear it: that disturbs nobody."""
+    """A server can send but not receive for ten election timeouts. It must not disturb the leader."""
     cluster = Cluster(seed, Setting(servers=3, faults=STEADY), core=system.raft)
     cluster.advance(1000 * MILLISECOND_NS)
     leader, term = cluster.leader(), cluster.leader().term
@@ -336,8 +335,8 @@ def pool_of(system: System, seed: int, count: int, **options: Any) -> tuple[Pool
 
 
 def news_in_any_order(system: System, seed: int) -> None:
-    """News of a member's lives and deaths, late, doubled and reordered. What was said last is believed: of
-    the highest incarnation, dead rather than alive (SWIM section 4.2)."""
+    """Alive and dead messages are delayed, duplicated and reordered. The highest incarnation must win, and
+    dead wins a tie (SWIM section 4.2)."""
     random = Random(f"{seed} news")
     core = GossipInvariants().watching(system.gossip)("n1", ("10.0.0.1", 7946), {}, LAN, Random(seed), 0)
     address = wire.address_bytes("10.0.0.2")
@@ -361,8 +360,8 @@ def news_in_any_order(system: System, seed: int) -> None:
 
 
 def restart_after_many_lives(system: System, seed: int) -> None:
-    """A member that had refuted much fails, and comes back with its first incarnation. All see it alive soon,
-    without having to forget it first."""
+    """A member with a high incarnation fails and restarts with its first one. All members must soon see it
+    alive, without having to forget it first."""
     pool, _, core = pool_of(system, seed, 5)
     for number in range(100):
         pool.input("n2", lambda agent, now_ns, number=number: agent.set_tags({"life": str(number)}, now_ns))  # type: ignore[misc]
@@ -375,7 +374,7 @@ def restart_after_many_lives(system: System, seed: int) -> None:
 
 
 def a_member_fails(system: System, seed: int) -> None:
-    """Its death is found out within the bound, and nobody takes a suspicion back."""
+    """The failure must be detected within the bound, and no suspicion may be withdrawn."""
     pool, _, _ = pool_of(system, seed, 4)
     pool.kill("n2")
     _within(pool, lambda: pool.seen_by_all("n2", "failed"), formulas.detection_bound_ns(LAN, 4), "Detection")
@@ -383,7 +382,7 @@ def a_member_fails(system: System, seed: int) -> None:
 
 
 def one_bad_link(system: System, seed: int) -> None:
-    """Two members who reach each other only through others leave each other alone."""
+    """Two members reach each other only indirectly. Neither may suspect the other."""
     pool, names, _ = pool_of(system, seed, 5)
     pool.partition(names[:1], names[1:2])
     pool.run(60 * SECOND)
@@ -391,7 +390,7 @@ def one_bad_link(system: System, seed: int) -> None:
 
 
 def late_acks(system: System, seed: int) -> None:
-    """Of nine others one is dead, and the rest answer pings when the next probe is under way."""
+    """One of nine peers is dead, and the rest answer each ping during the next probe."""
     core = GossipInvariants().watching(system.gossip)("n1", ("10.0.0.1", 7946), {}, LAN, Random(seed), 0)
     for number in range(2, 11):
         alive = Alive(1, f"n{number}", wire.address_bytes(f"10.0.0.{number}"), 7946, b"", VERSIONS)
@@ -415,7 +414,7 @@ def late_acks(system: System, seed: int) -> None:
 
 
 def a_deaf_member(system: System, seed: int) -> None:
-    """It hears nobody for forty seconds. It is slow to accuse others, for it may be itself (Lifeguard)."""
+    """A member receives nothing for forty seconds. It must slow down its accusations (Lifeguard)."""
     pool, names, _ = pool_of(system, seed, 20)
     pool.cut(names[1:], names[:1])
     pool.run(40 * SECOND)
@@ -424,7 +423,7 @@ def a_deaf_member(system: System, seed: int) -> None:
 
 
 def a_healed_partition(system: System, seed: int) -> None:
-    """Both sides had given each other up. Nobody is declared failed once more, and all are alive again."""
+    """Each side has declared the other failed. All must become alive again, with no new failures."""
     pool, names, _ = pool_of(system, seed, 6)
     pool.partition(names[:3], names[3:])
     _within(pool, lambda: len(pool.changes("failed")) == 18, formulas.detection_bound_ns(LAN, 6), "Detection")
@@ -437,7 +436,7 @@ def a_healed_partition(system: System, seed: int) -> None:
 
 
 def a_graceful_leave(system: System, seed: int) -> None:
-    """Who leaves with a word has left, for everybody, and has not failed."""
+    """A member announces that it leaves. All members must see it as left, not failed."""
     pool, _, _ = pool_of(system, seed, 5)
     pool.input("n2", lambda agent, now_ns: agent.leave(now_ns))
     pool.run(3 * SECOND)
@@ -457,7 +456,7 @@ def an_event_under_loss(system: System, seed: int) -> None:
 
 
 def a_storm_of_events(system: System, seed: int) -> None:
-    """More short messages wait than a packet can count, and there is room for them in one."""
+    """More short messages are queued than a packet can count, and they would all fit in one."""
     pool, names, _ = pool_of(system, seed, 3, config=replace(LAN, packet_bytes_max=60_000))
     for number in range(400):
         pool.input("n1", lambda agent, now_ns, number=number: agent.fire(str(number), b"", False, now_ns))  # type: ignore[misc]
@@ -469,7 +468,7 @@ def a_storm_of_events(system: System, seed: int) -> None:
 
 
 def a_name_is_claimed(system: System, seed: int) -> None:
-    """Somebody else says that a living member's name is his. Nobody believes it."""
+    """Another node claims a live member's name. No member may accept the claim."""
     pool, _, _ = pool_of(system, seed, 4)
     claim = Alive(9, "n2", wire.address_bytes("10.9.9.9"), 7946, b"", VERSIONS)
     packet = wire.packet([wire.encode(claim)], checksum=False)

@@ -192,12 +192,12 @@ EQUIVALENT = (
     (
         25,
         "The applied index is not saved together with the state: an entry is applied twice after a crash.",
-        "The state lives in memory and is made anew from snapshot and log; a snapshot has its index inside.",
+        "The state lives in memory and is rebuilt from snapshot and log; a snapshot contains its index.",
     ),
     (
         36,
-        "A snapshot that is refused is not read to its end, and blocks what comes behind it.",
-        "Chunks are messages like others, each with its length.",
+        "A rejected snapshot is not read to its end, and blocks later messages.",
+        "Chunks are ordinary messages, each with its length.",
     ),
     (
         39,
@@ -207,11 +207,11 @@ EQUIVALENT = (
     (
         49,
         "A lease is checked, the server sleeps, and then the value is served.",
-        "Lease and value are looked at in one step of the event loop: the value was current then.",
+        "The lease and the value are read in the same step of the event loop, when the value is current.",
     ),
     (
         78,
-        "A server that gossip takes for failed is removed from Raft.",
+        "A server that gossip reports as failed is removed from Raft.",
         "Only servers that have left are removed; failed ones stay members.",
     ),
 )
@@ -220,12 +220,12 @@ EQUIVALENT = (
 MISSING = (
     (
         54,
-        "A new leader does not begin sessions' times anew.",
-        "The lock-delay hides it from clients: the tests of sessions look for it (tests/server).",
+        "A new leader does not reset session timers.",
+        "The lock-delay hides it from clients. The session tests cover it (tests/server).",
     ),
     (
         84,
-        "A truncated suffix is back after a replay.",
+        "A truncated suffix reappears after a replay.",
         "Only the log's own tests look for it (tests/storage).",
     ),
 )
