@@ -53,7 +53,7 @@ def holding(name: str, initial: Any) -> Any:
     ValueError."""
     kind = name.partition(":")[0]
     if kind not in (*REGISTERS, *LISTS, "counter-bounds"):
-        raise ValueError(f"{kind} has no initial value to tell")
+        raise ValueError(f"{kind} takes no initial value")
     type_, what = {"counter-bounds": (int | float, "a number")}.get(kind, (list, "a list"))
     if kind not in REGISTERS:
         for value in initial.values() if isinstance(initial, dict) else [initial]:

@@ -88,7 +88,7 @@ class Comments:
             valid="invalid" if wrong else "valid",
             summary=f"{wrong} of {reads} reads are wrong: {evidence[0].summary}"
             if wrong
-            else f"All {reads} reads saw what came before what they saw.",
+            else f"All {reads} reads saw every write that preceded the writes they saw.",
             evidence=evidence,
             details={"reads": reads, "wrong": wrong},
         )

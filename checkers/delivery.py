@@ -298,20 +298,20 @@ class _Queue:
     def _phantom(self, elements: _Ints) -> Evidence:
         one = int(elements[0])
         taken, puts = self._takes(one)[0], self._puts(one)
-        why = "it was never put in"
+        why = "it was never enqueued"
         if puts:
-            why = f"that was put in only later: {self._say(puts[0])}"
+            why = f"that was enqueued only later: {self._say(puts[0])}"
         return self._evidence("phantom", f"{self._say(taken)}, but {why}", [taken, *puts], elements)
 
     def _lost(self, elements: _Ints) -> Evidence:
         one = int(elements[0])
         puts, takes = self._puts(one), self._takes(one)
         empty = int(self.empty_row[np.argmax(self.history.operations.invoke[self.empty_row])])
-        said = f"{self._say(puts[-1])} and nobody ever got it, though later {self._say(empty)}"
+        said = f"{self._say(puts[-1])} and it was never delivered, though later {self._say(empty)}"
         if self.crashed:
             said += (
-                f"; so it is with {int(self.missing[elements].sum())} elements, and only {self.crashed} "
-                f"dequeues of unknown outcome can have taken one each"
+                f"; this applies to {int(self.missing[elements].sum())} elements, and only {self.crashed} "
+                "dequeues of unknown outcome can have taken one each"
             )
         return self._evidence("lost", said, [*puts, *takes, empty], elements)
 
@@ -335,8 +335,8 @@ class _Queue:
             if takes and operations.complete[takes[0]] < operations.invoke[take]:
                 other = self._puts(early)[0]
                 said = (
-                    f"{self._say(take)} after {self._say(takes[0])}, but it was in first: {self._say(put)} "
-                    f"before {self._say(other)}"
+                    f"{self._say(take)} after {self._say(takes[0])}, but it was enqueued first: "
+                    f"{self._say(put)} before {self._say(other)}"
                 )
                 return self._evidence("reordered", said, [put, other, takes[0], take], elements)
         raise AssertionError("an element was overtaken by none")

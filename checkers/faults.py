@@ -108,7 +108,7 @@ class Faults:
         return Verdict(
             checker=self.name,
             valid="valid",
-            summary=f"{faults_}. While any lasted, {served:,} of {begun:,} operations succeeded.",
+            summary=f"{faults_}. During faults, {served:,} of {begun:,} operations succeeded.",
             details=details,
         )
 

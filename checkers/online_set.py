@@ -94,7 +94,9 @@ class SetFollower:
             return _violation(op, "unexpected", f"it shows {_text(strange)}, which nobody had added")
         if self._linearizable and not view.issuperset(islice(one.known, known)):
             missing = next(element for element in one.known if element not in view)
-            return _violation(op, "missing", f"{_text(missing)} was known when it began, and it lacks it")
+            return _violation(
+                op, "missing", f"{_text(missing)} is missing, though it was known when the read began"
+            )
         if not view <= one.known.keys():
             new = [element for element in elements if element not in one.known]
             one.known.update(dict.fromkeys(new))

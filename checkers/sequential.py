@@ -69,7 +69,7 @@ class Sequential:
         seen = there.index(True)
         missing = there.index(False, seen)
         return Evidence(
-            summary=f"{_words.who(history, row)} read of key {key}, the last insert first: {parts}; it saw "
+            summary=f"{_words.who(history, row)} read key {key}, newest insert first: {parts}; it saw "
             f"number {len(parts) - seen} and not number {len(parts) - missing}, which was inserted before.",
             operations=_words.events(history, [row]),
             details={"kind": "Missing"},

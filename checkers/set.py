@@ -173,7 +173,7 @@ def _evidence(history: History, read: _LastRead) -> Iterator[Evidence]:
         added = _words.describe(history, row)
         yield evidence("Lost", f"{added}, and {last_read} has no {element}.", [row, read.row])
     for element in read.gone[:EVIDENCE_MAX]:
-        yield evidence("Lost", f"{element} was there at first, and {last_read} has it no more.", [read.row])
+        yield evidence("Lost", f"{element} was there at first, and {last_read} no longer has it.", [read.row])
     for element in read.unexpected[:EVIDENCE_MAX]:
         by = read.added_by.get(element)
         why = "nobody added it" if by is None else _words.describe(history, by)

@@ -88,7 +88,7 @@ def _parser() -> argparse.ArgumentParser:
     test = commands.add_parser(
         "test",
         help="run the suite, as `pytest harness/` does in a clone",
-        epilog="Any option of pytest's is one of this command's, too.",
+        epilog="This command also accepts every pytest option.",
     )
     command_line.add_options(test.add_argument)
 
@@ -96,23 +96,26 @@ def _parser() -> argparse.ArgumentParser:
 
     night.add(commands)
 
-    check = commands.add_parser("check", help="judge stored runs or foreign histories, one verdict a line")
+    check = commands.add_parser(
+        "check", help="check stored runs or external histories; print one verdict per line"
+    )
     check.add_argument(
         "--model",
-        help="check for linearizability against this model, instead of what the run was made for "
-        "(of a bare history: cas-register), or by another checker: a name in docs/checkers.md, or your own "
-        "as module:Class",
+        help="the model or checker to use: a name from docs/checkers.md, or your own as module:Class "
+        "(default: the run's own checkers; cas-register for a history file)",
     )
     check.add_argument(
         "--elle-command",
         metavar="COMMAND",
-        help="what judges transactions instead of elle-py, with elle-cli's options: 'java -jar elle-cli.jar'",
+        help="check transactions with this elle-cli-compatible command instead of elle-py: 'java -jar "
+        "elle-cli.jar'",
     )
     check.add_argument(
         "--failed-cas",
         choices=("dropped", "observed"),
         default="dropped",
-        help="what a failed compare-and-set tells: nothing, or that the value was another",
+        help="the meaning of a failed compare-and-set: no information (dropped), or that the register had "
+        "a different value (observed)",
     )
     check.add_argument(
         "--keyed", action="store_true", help="values are [key value] tuples of jepsen.independent"
@@ -120,8 +123,8 @@ def _parser() -> argparse.ArgumentParser:
     check.add_argument(
         "--initial",
         metavar="VALUE",
-        help="what objects held at first, in EDN or JSON; of registers, a map gives each key's own (default: "
-        "nothing; of somebody else's registers, what the history shows)",
+        help="the objects' initial value, in EDN or JSON; for registers, a map gives one per key (default: "
+        "empty; inferred for registers in external histories)",
     )
     check.add_argument(
         "paths",
@@ -145,7 +148,10 @@ def _parser() -> argparse.ArgumentParser:
     export = commands.add_parser("export", help="write a history as Jepsen's EDN or elle-cli's JSON")
     export.add_argument("path", type=Path, metavar="RUN|FILE", help="a run's folder, or a history")
     export.add_argument(
-        "target", type=Path, metavar="HISTORY.edn|HISTORY.json", help="its ending says what is written"
+        "target",
+        type=Path,
+        metavar="HISTORY.edn|HISTORY.json",
+        help="the output file; its extension selects the format",
     )
     export.set_defaults(run=_export)
 
@@ -153,7 +159,7 @@ def _parser() -> argparse.ArgumentParser:
     survey.add(commands)
 
     clean = commands.add_parser("clean", help="delete old runs from a store")
-    clean.add_argument("--keep", type=int, default=0, metavar="N", help="but the newest N of each test")
+    clean.add_argument("--keep", type=int, default=0, metavar="N", help="keep the newest N runs of each test")
     clean.add_argument(
         "--machines",
         action="store_true",
@@ -161,7 +167,7 @@ def _parser() -> argparse.ArgumentParser:
         "rules, images",
     )
     clean.add_argument(
-        "--hosts", help="with --machines: of the ssh world these alone (default: all that ever had a run)"
+        "--hosts", help="with --machines: clean only these ssh hosts (default: every host that had a run)"
     )
     clean.add_argument("store", nargs="?", type=Path, default=Path("store"), metavar="STORE")
     clean.set_defaults(run=_clean)
@@ -201,7 +207,7 @@ def _bugs(options: argparse.Namespace) -> int:
     for name, sentence in found.items():
         _say(f"{name}\n    {sentence}")
     if not found:
-        _say(f"There are none to be put into {options.system}.")
+        _say(f"{options.system} has no known bugs to inject.")
     return 0
 
 
@@ -366,7 +372,7 @@ def _export(options: argparse.Namespace) -> int:
 
     write = formats.WRITERS.get(options.target.suffix)
     if write is None:
-        _complain(f"splitbrain export: {options.target}: ends neither in {' nor in '.join(formats.WRITERS)}")
+        _complain(f"splitbrain export: {options.target}: the name must end in {' or '.join(formats.WRITERS)}")
         return USAGE_ERROR
     try:
         history = formats.read(options.path)

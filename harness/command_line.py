@@ -60,33 +60,33 @@ def add_options(add: Callable[..., Any], without: Sequence[str] = ()) -> None:
 
     option(
         "world",
-        help="where nodes live: netns, docker, ssh, sim, memory, or module:Class (default: netns, else sim)",
+        help="where nodes run: netns, docker, ssh, sim, memory, or module:Class (default: netns, else sim)",
     )
     option(
         "image",
-        help="what nodes are made from in the docker world: an image's name, or the path of a Dockerfile "
-        "(default: one with this project's agent, made from this machine's files)",
+        help="the nodes' image in the docker world: an image name or the path of a Dockerfile (default: an "
+        "image with this project's agent, built from local files)",
     )
     option(
         "containers",
-        help="take these running containers (names, by comma) as n1, n2, ..., with the system that runs "
-        "in them, and leave them as they were found",
+        help="use these running containers (comma-separated names) as n1, n2, ...; test the system already "
+        "running in them, and restore them afterwards",
     )
     option(
         "hosts",
-        help="the nodes of the ssh world: names as ssh knows them, comma-separated, or a file: an "
-        "inventory, or what `vagrant ssh-config` prints",
+        help="the nodes of the ssh world: comma-separated ssh host names, or a file with an inventory or "
+        "the output of `vagrant ssh-config`",
     )
     option(
         "clocks",
         choices=("hosts",),
-        help="what --nemesis=clock sets off in the ssh world: the hosts' own clocks, on machines that are "
-        "there for nothing else (default: those of the system's processes)",
+        help="the clocks that --nemesis=clock changes in the ssh world; use the hosts' own clocks only on "
+        "dedicated machines (default: only the clocks of the system's processes)",
     )
     option(
         "system",
         default="proconsul",
-        help="what is tested: proconsul, etcd, redis, ..., memory, or module:Class",
+        help="the system under test: proconsul, etcd, redis, ..., memory, or module:Class",
     )
     option(
         "workload",
@@ -103,12 +103,13 @@ def add_options(add: Callable[..., Any], without: Sequence[str] = ()) -> None:
     option(
         "interval",
         type=positive,
-        help="seconds from one fault to the next (default: some 15, and as long as the system needs)",
+        help="seconds from one fault to the next (default: about 15, or longer if the system needs it)",
     )
     option(
         "nodes",
         type=count,
-        help=f"how many nodes in each datacenter (default: {_NODES}; of several: {_NODES_OF_MANY})",
+        help=f"how many nodes in each datacenter (default: {_NODES}; with several datacenters: "
+        f"{_NODES_OF_MANY})",
     )
     option("servers", type=count, help="how many of them are servers (default: all, at most 5)")
     option("datacenters", type=count, default=1, help="how many datacenters (default: 1)")
@@ -116,12 +117,12 @@ def add_options(add: Callable[..., Any], without: Sequence[str] = ()) -> None:
         "wan-latency",
         type=positive,
         metavar="MS",
-        help="milliseconds from one datacenter to another, each way (default: as within one)",
+        help="one-way latency between datacenters, in milliseconds (default: the same as within one)",
     )
     option("concurrency", type=count, default=10, help="how many clients at a time (default: 10)")
     option("rate", type=positive, help="operations per second of all clients (default: the workload's)")
     option("time-limit", type=positive, help="seconds of the main phase (default: the workload's)")
-    option("seed", type=int, help="what decides all that is random (default: another one each time)")
+    option("seed", type=int, help="the seed for all random choices (default: a new one for each run)")
     option("store", default="store", help="folder of the results (default: store)")
     option("reads", default="consistent", choices=("consistent", "default", "stale"), help="how clients read")
     option("agent", help="run this command as the system's agent, instead of its own")
@@ -129,7 +130,7 @@ def add_options(add: Callable[..., Any], without: Sequence[str] = ()) -> None:
         "bug",
         default="",
         metavar="NAME",
-        help="put a known bug into it (`splitbrain bugs` lists them)",
+        help="put a known bug into the system (`splitbrain bugs` lists them)",
     )
     option(
         "op-timeout",
@@ -137,35 +138,35 @@ def add_options(add: Callable[..., Any], without: Sequence[str] = ()) -> None:
         default=5.0,
         help="seconds until an operation's outcome counts as unknown (default: 5)",
     )
-    option("nightly", action="store_true", help="do a night of runs side by side, as `splitbrain night` does")
+    option("nightly", action="store_true", help="do a night of runs in parallel, as `splitbrain night` does")
     option("plan", metavar="FILE", help="the runs of the night (default: every workload under every nemesis)")
     option("budget", metavar="TIME", help='how long the night may take: "8h" (default: what the plan says)')
     option(
         "stop-on-violation",
         action="store_true",
-        help="end a run at the first event that breaks its promise, and keep the cluster to be looked at",
+        help="end a run at the first event that breaks its promise, and keep the cluster for inspection",
     )
     option(
         "setting",
         action="append",
         default=[],
         metavar="NAME=VALUE",
-        help="a setting of the system's own (may be repeated)",
+        help="a setting for the system under test (may be repeated)",
     )
     option(
         "moment",
         default="",
         metavar="election|log:TEXT",
-        help="faults come right after another leader was elected, or when a line with TEXT appears in a "
-        "node's log, and not when chance has it",
+        help="start faults right after a leader election, or when a node logs a line with TEXT, instead of "
+        "at random times",
     )
     option(
         "upgrade-to",
         action="append",
         default=[],
         metavar="PROGRAM|NAME=VALUE",
-        help="what --nemesis=upgrade has nodes go over to, one by one, and back: another agent, or settings "
-        "(may be repeated)",
+        help="the agent or settings that --nemesis=upgrade switches nodes to, one by one, before switching "
+        "back (may be repeated)",
     )
 
 
@@ -273,7 +274,9 @@ def nodes(options: Options) -> list[str]:
     if there is None:
         return node_names(_NODES if datacenters == 1 else _NODES_OF_MANY * datacenters, datacenters)
     if len(there) % datacenters:
-        raise SetupError(f"--datacenters={datacenters}: {len(there)} nodes cannot be shared out among them")
+        raise SetupError(
+            f"--datacenters={datacenters}: {len(there)} nodes cannot be divided evenly among them"
+        )
     return node_names(len(there), datacenters)
 
 
@@ -284,9 +287,9 @@ def check(options: Options) -> None:
 
     nemeses = {name.strip().partition(":")[0] for name in value(options, "nemesis").split(",")}
     if value(options, "moment") and nemeses == {"none"}:
-        raise WrongOption("--moment: there are no faults that could wait for it without a --nemesis")
+        raise WrongOption("--moment: it sets the timing of faults, so it needs a --nemesis")
     if value(options, "upgrade_to") and not nemeses & {"upgrade", "all"}:
-        raise WrongOption("--upgrade-to: nothing goes over to it without --nemesis=upgrade")
+        raise WrongOption("--upgrade-to: it has no effect without --nemesis=upgrade")
     try:
         _check_world(options)
         servers, there = value(options, "servers"), len(nodes(options)) // value(options, "datacenters")
@@ -321,7 +324,7 @@ def _check_bug(options: Options) -> None:
 
     if bug := value(options, "bug"):
         if value(options, "agent") is not None:
-            raise WrongOption("--bug: it is in the system's own agent, and --agent runs another one")
+            raise WrongOption("--bug: known bugs are in the system's own agent, which --agent replaces")
         if why := unknown_bug(registry.system(value(options, "system")), bug):
             raise WrongOption(f"--bug={bug}: {why}")
 
@@ -345,11 +348,11 @@ def _check_datacenters(options: Options) -> None:
     number, latency = value(options, "datacenters"), value(options, "wan_latency")
     most = registry.system(value(options, "system")).datacenters_max
     if number == 1 and latency is not None:
-        raise WrongOption("--wan-latency: there is one datacenter; --datacenters=3 makes three")
+        raise WrongOption("--wan-latency: there is one datacenter; add more, as in --datacenters=3")
     if number > most:
         raise WrongOption(f"--datacenters={number}: {value(options, 'system')} can have {most} at most")
     if latency is not None and "delay" not in (chosen := world(options)).capabilities:
-        raise WrongOption(f"--wan-latency: the {chosen.name} world cannot delay what nodes send each other")
+        raise WrongOption(f"--wan-latency: the {chosen.name} world cannot delay traffic between nodes")
 
 
 def _check_world(options: Options) -> None:

@@ -93,7 +93,7 @@ def _night(config: pytest.Config) -> Night:
     from splitbrain.harness.night.suite import Night
 
     if hasattr(config, "workerinput") or getattr(config.option, "numprocesses", None):
-        raise pytest.UsageError("--nightly does its runs side by side by itself: leave out -n")
+        raise pytest.UsageError("--nightly already runs in parallel: leave out -n")
     try:
         return Night(config)
     except PlanError as error:
@@ -216,7 +216,7 @@ def _header(config: pytest.Config) -> list[str]:
         named = zip(command_line.nodes(config.option), places, strict=False)
         lines.append(f"splitbrain: {', '.join(f'{node} is {place}' for node, place in named)}")
     if command_line.adopts(config.option):
-        setting = ", and --setting reaches its clients alone" if value(config.option, "setting") else ""
+        setting = ", and --setting affects only its clients" if value(config.option, "setting") else ""
         lines.append(
             f"splitbrain: {value(config.option, 'system')} runs there already: its adapter installs, starts "
             f"and forms nothing{setting}"
@@ -225,7 +225,7 @@ def _header(config: pytest.Config) -> list[str]:
         shaped_by = _test(config, *_plans(config)[0]).shaped_by(command_line.world(config.option))
         lines += [f"splitbrain: links are shaped by {shaped_by}"] * (shaped_by is not None)
     if value(config.option, "nemesis") == "none":
-        lines.append("splitbrain: no faults; --nemesis=partition,kill,pause brings some")
+        lines.append("splitbrain: no faults; add some with --nemesis=partition,kill,pause")
     reason = config.stash.get(_NO_REAL_WORLD, None)
     if reason is not None:
         lines.append(
@@ -233,7 +233,7 @@ def _header(config: pytest.Config) -> list[str]:
         )
     if value(config.option, "stop_on_violation"):
         lines += [
-            f"splitbrain: {name} cannot be followed{stale}: it is judged when it is over"
+            f"splitbrain: {name} cannot be checked during the run{stale}: it is checked at the end"
             for name in _workloads(config)
             for test in [_test(config, name, "none")]
             for stale in ["" if test.fresh else " where reads may be stale"]

@@ -167,8 +167,8 @@ def _internal(found: _Found) -> Case:
     columns = found.columns
     did = {0: "read", 1: "wrote", 2: "appended"}[int(columns.kind[found.other])]
     return found.case(
-        f"{found.reader}, although in the same transaction it had before that {did} "
-        f"{found.value(found.other)}: {transaction_text(columns, found.one)}"
+        f"{found.reader}, although the same transaction had already {did} {found.value(found.other)}: "
+        f"{transaction_text(columns, found.one)}"
     )
 
 
@@ -182,7 +182,7 @@ def _future_read(found: _Found) -> Case:
 def _g1a(found: _Found) -> Case:
     writer = found.columns.of_micro(found.other)
     return found.case(
-        f"{found.reader}, in which {found.value(found.other)} is of a transaction that failed: "
+        f"{found.reader}, in which {found.value(found.other)} comes from a transaction that failed: "
         f"{transaction_text(found.columns, writer)}",
         writer,
     )
@@ -191,7 +191,7 @@ def _g1a(found: _Found) -> Case:
 def _g1b(found: _Found) -> Case:
     writer = found.columns.of_micro(found.other)
     return found.case(
-        f"{found.reader}: the state in the middle of another transaction, which went on after "
+        f"{found.reader}: an intermediate state of another transaction, which wrote again after "
         f"{found.value(found.other)}: {transaction_text(found.columns, writer)}",
         writer,
     )
@@ -205,20 +205,20 @@ def _garbage(found: _Found) -> Case:
 
 
 def _duplicate(found: _Found) -> Case:
-    return found.case(f"{found.reader}, in which {found.element(found.other)} stands twice")
+    return found.case(f"{found.reader}, in which {found.element(found.other)} appears twice")
 
 
 def _incompatible(found: _Found) -> Case:
     if found.columns.kind[found.other] != READ:
         writer = found.columns.of_micro(found.other)
         return found.case(
-            f"{found.reader}, in which {found.value(found.other)} does not stand right behind what its "
-            f"transaction had appended there before: {transaction_text(found.columns, writer)}",
+            f"{found.reader}, in which {found.value(found.other)} does not directly follow its "
+            f"transaction's previous append: {transaction_text(found.columns, writer)}",
             writer,
         )
     return found.case(
-        f"{found.reader}, and {found.read(found.other)}: neither is the beginning of the other, so the list "
-        f"was not only appended to",
+        f"{found.reader}, and {found.read(found.other)}: neither is a prefix of the other, so the list was "
+        "not only appended to",
         found.columns.of_micro(found.other),
     )
 
@@ -226,7 +226,7 @@ def _incompatible(found: _Found) -> Case:
 def _dirty_update(found: _Found) -> Case:
     aborted = found.columns.of_micro(found.other)
     return found.case(
-        f"{found.key} has {found.value(found.micro)} after {found.value(found.other)}, which is of a "
+        f"{found.key} has {found.value(found.micro)} after {found.value(found.other)}, which comes from a "
         f"transaction that failed: {transaction_text(found.columns, aborted)}",
         aborted,
     )

@@ -105,14 +105,19 @@ def _parser() -> argparse.ArgumentParser:
     add = parser.add_argument
     add("files", nargs="*", metavar="FILE")
     add("-m", "--model", choices=[*_CHECKERS, *TRANSACTIONS], metavar="MODEL", help=", ".join(_models()))
-    add("-f", "--format", choices=("edn", "json"), help="what the files must be (their content tells anyway)")
+    add(
+        "-f",
+        "--format",
+        choices=("edn", "json"),
+        help="the expected file format (detected from the content anyway)",
+    )
     add("-v", "--verbose", action="store_true", help="print the analysis as JSON")
     add("--output", choices=("text", "json"), default="text", help="json: as --verbose")
     add(
         "--initial",
         metavar="VALUE",
-        help="what objects held at first, in EDN or JSON: one value, or a map by key (default: nothing; of "
-        "registers, what the history shows)",
+        help="the objects' initial value, in EDN or JSON: one value, or a map by key (default: empty; "
+        "inferred for registers)",
     )
     add("-h", "--help", action="store_true", help="print this")
     elle = parser.add_argument_group("list-append and rw-register")
@@ -122,13 +127,28 @@ def _parser() -> argparse.ArgumentParser:
     add("-s", "--cycle-search-timeout", type=int, default=1000, metavar="MS", help="per component")
     add("-d", "--directory", type=Path, help="where to write explanations and pictures")
     add("-p", "--plot-format", choices=("svg", "png"), default="svg", help="pictures are SVG in any case")
-    add("-t", "--plot-timeout", type=int, default=5000, metavar="MS", help="accepted: drawing takes no time")
+    add(
+        "-t",
+        "--plot-timeout",
+        type=int,
+        default=5000,
+        metavar="MS",
+        help="accepted for compatibility and ignored",
+    )
     add("-b", "--max-plot-bytes", type=int, default=65536, metavar="N", help="no picture larger than that")
     others = parser.add_argument_group("other models")
     add = others.add_argument
-    add("-g", "--group-size", type=int, default=0, metavar="N", help="long-fork: keys of a group")
+    add(
+        "-g", "--group-size", type=int, default=0, metavar="N", help="long-fork: the number of keys per group"
+    )
     add("-n", "--allow-negative-balances", action="store_true", help="bank")
-    add("-o", "--total-amount", type=int, metavar="N", help="bank: of all balances; else the first read's")
+    add(
+        "-o",
+        "--total-amount",
+        type=int,
+        metavar="N",
+        help="bank: the sum of all balances (default: the first read's)",
+    )
     add("--max-transfer", type=int, metavar="N", help="bank: accepted; no verdict depends on it")
     return parser
 

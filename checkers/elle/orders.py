@@ -412,8 +412,8 @@ def _case(explainer: Explainer, wrong: Wrong, number: int, cases: int) -> Case:
         _Supposing(explainer, wrong.supposed),
         wrong.cycle,
         lambda names: (
-            "Nobody saw in which order some writes came, and whichever it was, there is such a cycle. "
-            f"Case {number} of {cases}, if "
+            f"The order of some writes was not observed, and every order gives such a cycle. Case {number} "
+            f"of {cases}, if "
             + " and ".join(
                 _told(explainer.transactions, names, one) for one in dict.fromkeys(wrong.supposed.values())
             )

@@ -177,7 +177,7 @@ class ByZones:
             op = self.history.ops[int(operations.invoke[row])]
             if fs[row] not in ("read", "get") and _words.value_text(_new(op)) == value:
                 self.failed.append(row)
-                said = f"{self._say(reader)}, which only a write that failed had tried: "
+                said = f"{self._say(reader)}, a value that only a failed write had attempted: "
                 return "Read of a failed write", said + f"{_words.describe(self.history, row)}.", [reader]
         written = [
             _new(self.history.ops[int(self.columns.start[one])]) for one in self.writers[self.writers >= 0]
@@ -207,7 +207,7 @@ class ByZones:
             return "Read from the future", summary, [finished, started]
         if columns.kind[started] == WRITE:
             summary = (
-                f"{self._say(finished)}, which goes back to a value that was written only later: "
+                f"{self._say(finished)}, which derives from a value that was written only later: "
                 f"{self._say(started)}."
             )
             return "Read from the future", summary, [finished, started]

@@ -344,7 +344,7 @@ def _from_nowhere(op: Op, value: Any) -> Violation:
     return _violation(
         op,
         "read from nowhere",
-        f"nobody had written {_words.value_text(original(value))}, or it was long over",
+        f"nobody had written {_words.value_text(original(value))}, or it was overwritten long before",
     )
 
 

@@ -69,9 +69,9 @@ class Discovery:
             validities.append("unknown")
             summary = "There is nothing to judge: nobody looked for a service after a time without changes"
         else:
-            summary = f"{check.judged} times clients found an instance, or did not, as it was"
+            summary = f"{check.judged} times clients correctly saw an instance as present or absent"
             if check.vanished:
-                summary += f"; the slowest of a dead agent was gone after {max(check.vanished):.1f} s"
+                summary += f"; instances of dead agents disappeared within {max(check.vanished):.1f} s"
         return Verdict(
             checker=self.name,
             valid=worst(validities),

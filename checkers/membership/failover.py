@@ -88,9 +88,10 @@ class Failover:
             summary = "There is nothing to judge: nobody asked after a quiet time"
         else:
             summary = (
-                f"Where a datacenter ran, nobody was without the service for over {check.without:.1f} s. "
-                f"{check.at_home:,} answers had to be from home and {check.elsewhere:,} from elsewhere, and "
-                f"were; {check.after_a_loss:,} of them after a datacenter was lost"
+                f"In running datacenters, the longest service outage was {check.without:.1f} s. "
+                f"{check.at_home:,} answers correctly came from the local datacenter and "
+                f"{check.elsewhere:,} from another; {check.after_a_loss:,} of them after a datacenter was "
+                "lost"
             )
         return Verdict(
             checker=self.name,

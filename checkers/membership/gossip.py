@@ -192,8 +192,8 @@ class Gossip:
                 if sample.status(departure.node) == "failed":
                     found.add(
                         "leaving",
-                        f"{observer} saw {departure.node} failed at {_at(sample)}, although it had left in "
-                        f"order by {_seconds(departure.left_ns)}, and could tell it",
+                        f"{observer} saw {departure.node} failed at {_at(sample)}, although it had left "
+                        f"gracefully by {_seconds(departure.left_ns)}, and could reach that observer",
                         [*departure.events, *sample.events],
                         observer,
                         departure.node,

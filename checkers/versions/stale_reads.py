@@ -86,7 +86,7 @@ class StaleReads:
 def _had(had: Chances) -> str:
     """A sentence, if there was a chance."""
     count = len(had.reads)
-    return f"Reads that had to be stale, of servers that were cut off: {count:,}. " if count else ""
+    return f"Reads from isolated servers that had to be stale: {count:,}. " if count else ""
 
 
 def _missed(had: Chances) -> str:

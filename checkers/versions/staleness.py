@@ -69,9 +69,9 @@ class Staleness:
         stale = int((measured.seconds_least > 0).sum())
         figures = quantiles(measured.seconds_least)
         summary = (
-            f"{stale} of {len(measured.read)} reads were certainly stale: {figures['0.5']:.3g} s in the "
-            f"median of all, at worst {figures['1.0']:.3g} s and {measured.versions_least.max()} versions"
-            f"{self._bounds()}."
+            f"{stale} of {len(measured.read)} reads were certainly stale: {figures['0.5']:.3g} s median "
+            f"over all reads, at worst {figures['1.0']:.3g} s and {measured.versions_least.max()} "
+            f"versions{self._bounds()}."
         )
         evidence = [
             _evidence(known, measured, at) for at in worst_first[wrong[worst_first]][:EVIDENCE_MAX].tolist()

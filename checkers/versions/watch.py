@@ -91,8 +91,8 @@ class Watch:
         else:
             summary = (
                 f"{figures['woken']} of {len(watches.row)} watches were woken by a change, the slowest "
-                f"{figures['wake-up seconds']['1.0']:.3g} s after it was acknowledged (bound {self.wake:g} s "
-                f"in a whole cluster); {figures['spurious']} woke for nothing, as they may."
+                f"{figures['wake-up seconds']['1.0']:.3g} s after it was acknowledged (bound {self.wake:g} "
+                f"s in a whole cluster); {figures['spurious']} woke spuriously, which is allowed."
             )
         return Verdict(
             checker=self.name,
@@ -242,7 +242,7 @@ class _Check:
                 yield self._missed(at, due)
             elif self._calm_seconds(began + int(wait * (1 + JITTER) * 1e9), ended) > self.checker.wake:
                 seconds = (ended - began) / 1e9
-                said = f"{self._say(at)}: {seconds:.3f} s, though it was to wait {wait:g} s at most"
+                said = f"{self._say(at)}: {seconds:.3f} s, though its wait limit was {wait:g} s"
                 yield self._evidence("overdue", at, said, [])
 
     def _missed(self, at: int, due: int) -> Evidence:

@@ -17,10 +17,10 @@ PORT = 8700
 
 def add(commands: Any) -> None:
     """Add the three commands to the parser's."""
-    index = commands.add_parser("index", help="write the pages of a store again")
+    index = commands.add_parser("index", help="rebuild the index pages of a store")
     index.set_defaults(run=_index)
 
-    serve = commands.add_parser("serve", help="show a store in a browser, also while runs go on")
+    serve = commands.add_parser("serve", help="show a store in a browser, even during runs")
     serve.add_argument("--port", type=int, default=PORT, help=f"default: {PORT}; 0 is any free one")
     serve.set_defaults(run=_serve)
     for one in (index, serve):

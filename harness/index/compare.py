@@ -71,7 +71,7 @@ def _run(folder: Path) -> Digest:
     try:
         results = store.read_results(folder)
     except FileNotFoundError:
-        raise NoSuchSide(f"{folder}: nobody has judged this run; `splitbrain check {folder}` does") from None
+        raise NoSuchSide(f"{folder}: this run has no verdict; run `splitbrain check {folder}`") from None
     return digests.digest(f"{run.parent.name}/{run.name}", run.name, store.read_test(folder), results)
 
 
@@ -87,7 +87,7 @@ def lines(before: Side, after: Side) -> Iterator[str]:
             [run for series in both for run in old[series]], [run for series in both for run in new[series]]
         )
     else:
-        yield "Nothing ran on both sides, so that there is nothing to compare."
+        yield "The two sides have no test in common, so there is nothing to compare."
     for alone, name in ((old.keys() - new.keys(), before.name), (new.keys() - old.keys(), after.name)):
         if alone:
             yield f"Only in {name}: {'; '.join(sorted(_called(series) for series in alone))}"

@@ -180,7 +180,7 @@ def _unfinished(folder: Path, missing: str) -> tuple[State, str]:
     if locks.held(folder / store.LOCK):
         return "goes on", _so_far(folder / "history.jsonl")
     if missing.endswith("test.json"):
-        return "damaged", "test.json is missing: it was ended before it began"
+        return "damaged", "test.json is missing: the run was stopped before it began"
     if not (folder / "history.jsonl").exists():
         return "ended early", "before the first operation"
     return "ended early", "before it was judged"

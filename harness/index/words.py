@@ -31,7 +31,7 @@ BADGES: Mapping[Status, str] = {
     "new": "new",
     "back": "back again",
     "goes on": "known",
-    "mended": "mended",
+    "mended": "fixed",
     "not seen": "not seen",
     "not looked for": "not looked for",
 }
@@ -56,11 +56,11 @@ def headline(view: View) -> tuple[str, Tone, str]:
     elif failures:
         word, tone = f"{counted(len(failures), 'known bug')}, no new one", "bad"
     elif doubts:
-        word, tone = "Nothing failed, not all is known", "doubt"
+        word, tone = "Nothing failed, but some results are unknown", "doubt"
     elif view.goes_on or any(one.state == "goes on" for one in view.unjudged):
         word, tone = "No failure so far", "good"
     elif view.unjudged or _unfinished(view.planned):
-        word, tone = "Nothing failed, not all has run", "doubt"
+        word, tone = "Nothing failed, but some runs did not finish", "doubt"
     elif view.planned is not None and any(entry.state == "skipped" for entry in view.planned.entries):
         word, tone = "All that ran kept its promises", "good"
     else:
@@ -129,7 +129,7 @@ def _mended(bugs: Sequence[Bug], night: str) -> str:
     mended = [bug for bug in bugs if bug.mended_in == night and bug.status == "mended" and not bug.doubt]
     if not mended:
         return ""
-    return f" {'One bug is' if len(mended) == 1 else f'{len(mended)} bugs are'} mended."
+    return f" {'One bug is' if len(mended) == 1 else f'{len(mended)} bugs are'} fixed."
 
 
 def _silent(bugs: Sequence[Bug]) -> str:
@@ -144,27 +144,27 @@ def story(bug: Bug) -> str:
     often = often_text(bug.seen, bug.tried)
     match bug.status:
         case "new" | "back":
-            came = "New" if bug.status == "new" else "It had been mended, and is back"
+            came = "New" if bug.status == "new" else "Back after being fixed"
             if bug.before is None and bug.tried == 1:
-                return "New: the first run that could show it does."
-            return f"{came}{_with(bug)}. It is in {often}."
+                return "New: seen in the first run that could show it."
+            return f"{came}{_with(bug)}. Seen in {often}."
         case "goes on":
             since = f" with {version_text(bug.first)}" if bug.first.version else ""
-            return f"There since {date_text(bug.first.night)}{since}, in {often}."
+            return f"Present since {date_text(bug.first.night)}{since}, in {often}."
         case "mended":
             assert bug.silent is not None
             changed = bug.silent.version != bug.last.version
             by = f" with {version_text(bug.silent)}" if changed and bug.silent.version else ""
             same = "" if changed or not bug.last.version else ", though the version is the same"
             return (
-                f"Mended{by} on {date_text(bug.silent.night)}{same}: it was in {often}"
-                f"{_in(bug.last) if changed else ''}, and is in none of the {bug.quiet} since."
+                f"Fixed{by} on {date_text(bug.silent.night)}{same}: it was in "
+                f"{often}{(_in(bug.last) if changed else '')}, and is in none of the {bug.quiet} since."
             )
         case "not seen":
             runs = "the last run" if bug.quiet == 1 else f"the last {bug.quiet} runs"
             return (
-                f"Not in {runs} that could show it, which may be chance ({percent(bug.chance)}): before, it "
-                f"was in {often}. Last seen on {date_text(bug.last.night)}{_in(bug.last)}."
+                f"Not seen in {runs} that could show it, which may be chance ({percent(bug.chance)}): "
+                f"before, it was in {often}. Last seen on {date_text(bug.last.night)}{_in(bug.last)}."
             )
         case "not looked for":
             return (

@@ -30,20 +30,24 @@ def add(commands: Any) -> None:
     """Add the command to the parser's."""
     night = commands.add_parser(
         "night",
-        help="do a plan of runs side by side, within a time budget, and follow up what fails",
-        epilog="Any option of a run holds for all of them, in place of what the plan says.",
+        help="run a plan in parallel within a time budget, and follow up on failures",
+        epilog="Any run option applies to all runs and overrides the plan.",
     )
     night.add_argument(
-        "plan", nargs="?", type=Path, metavar="PLAN", help="a TOML file (default: all against everything)"
+        "plan",
+        nargs="?",
+        type=Path,
+        metavar="PLAN",
+        help="a TOML file (default: every workload under every nemesis)",
     )
     night.add_argument(
-        "--on", metavar="ADDRESS", help="have the workers of a Dask cluster do it: tcp://scheduler:8786"
+        "--on", metavar="ADDRESS", help="run on the workers of a Dask cluster: tcp://scheduler:8786"
     )
     night.add_argument("--jobs", type=count, metavar="N", help="runs at a time (default: one per core)")
+    night.add_argument("--resume", action="store_true", help="resume the last night, if it was interrupted")
     night.add_argument(
-        "--resume", action="store_true", help="go on with the last night, if it was interrupted"
+        "--list", action="store_true", help="list the planned runs in order, without running them"
     )
-    night.add_argument("--list", action="store_true", help="only say what would be done, in which order")
     command_line.add_options(night.add_argument, without=("nightly", "plan", "stop-on-violation"))
     night.set_defaults(run=_night)
 
@@ -114,7 +118,9 @@ def _resumed(root: Path, options: argparse.Namespace) -> Keeper:
 
     given = plan.given(options)
     if options.plan is not None or given:
-        raise plan.PlanError(f"--resume: the night has a plan already, without {options.plan or given[0]}")
+        raise plan.PlanError(
+            f"--resume: the night has a plan already, so leave out {options.plan or given[0]}"
+        )
     folders = record.nights(root)
     if not folders:
         raise plan.PlanError(f"--resume: there is no night in {root}")
@@ -135,7 +141,7 @@ def _do(conductor: Conductor, keeper: Keeper) -> int:
 
     entries = conductor.record.entries
     _say(f"{len(entries)} runs planned, {conductor.left() / 60:.0f} min: {keeper.folder}")
-    again = "splitbrain night --resume goes on with it"
+    again = "continue it with splitbrain night --resume"
     try:
         for entry in conductor.finished():
             _say(line(entry))

@@ -71,7 +71,7 @@ class Conductor:
                 yield from self._hear()
             for entry in self.record.entries:
                 if entry.state == "planned":
-                    entry.state, entry.reason = "skipped", "the time of the night was over"
+                    entry.state, entry.reason = "skipped", "the night's time budget ran out"
                     yield entry
             self.record.finished = store.now()
             self._save()

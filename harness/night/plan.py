@@ -95,7 +95,7 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
         if content:
             raise PlanError(f"no key {next(iter(content))!r}; there are budget and [[runs]]")
         if not isinstance(runs, list) or not runs or not all(isinstance(one, dict) for one in runs):
-            raise PlanError("it plans nothing: each [[runs]] says what is run")
+            raise PlanError("the plan has no runs: add a [[runs]] table")
         entries: dict[tuple[str, ...], EntryRecord] = {}
         for number, table in enumerate(runs, 1):
             try:
@@ -153,7 +153,7 @@ def _words(key: str, item: Any) -> list[list[str]]:
     """What a key may say on the command line: a list of words for each of its values."""
     items = item if isinstance(item, list) else [item]
     if not items or any(isinstance(one, dict | list) for one in items):
-        raise PlanError(f"{key}: must be a value, or a list of some, not {item!r}")
+        raise PlanError(f"{key}: must be a value or a non-empty list, not {item!r}")
     words = [f"--{key}={one}" for one in items]
     return [words] if key == "setting" else [[word] for word in words]
 

@@ -173,7 +173,7 @@ class Keeper:
             raise store.unwritable(folder, error) from error
         if not locks.take(self._file, seconds=_LOCK_SECONDS):
             self._file.close()
-            raise StoreError(f"{folder}: this night goes on in another process")
+            raise StoreError(f"{folder}: this night is running in another process")
         try:
             # Not before: whoever had the lock may have written until then.
             self.record = record or store.read(folder / "night.json", NightRecord)

@@ -42,8 +42,8 @@ _BROKEN_PROMISES = {
     "delivery duplicated": "Elements were delivered twice",
     "unique-ids": "Identifiers were handed out twice",
     "counter": "The counter is wrong",
-    "bank": "Money came or went",
-    "locks": "Locks do not exclude",
+    "bank": "Money appeared or vanished",
+    "locks": "Locks are not exclusive",
     "transactions": "Transactions are not isolated as promised",
 }
 """What an invalid verdict of a checker is called, and with the kind of its first evidence, where there is a
@@ -70,7 +70,7 @@ def headline(results: Results | None) -> tuple[str, Tone, str]:
     for verdict in results.verdicts:
         why = why.removeprefix(f"{verdict.checker}: ")
         if why == f"{verdict.checker}.":  # it had said nothing but the evidence
-            why = "what shows it follows."
+            why = "the evidence is below."
     return words, tone, why[:1].upper() + why[1:]
 
 

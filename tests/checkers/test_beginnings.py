@@ -197,7 +197,7 @@ def test_what_a_set_held_at_first_and_lost_is_told() -> None:
 @pytest.mark.parametrize(
     ("model", "initial", "why"),
     [
-        ("bank", 5, "bank has no initial value to tell"),
+        ("bank", 5, "bank takes no initial value"),
         ("set-full", 5, "set-full: what it holds at first is a list, not 5"),
         ("list-append", {"x": 5}, "list-append: what it holds at first is a list, not 5"),
         ("counter-bounds", "a", "counter-bounds: what it holds at first is a number, not 'a'"),

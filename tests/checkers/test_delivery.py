@@ -45,8 +45,8 @@ def test_an_acknowledged_element_that_a_later_drain_does_not_find_is_lost(record
     found = verdict(recorded, enqueue(0, 1), enqueue(1, 2), drain(2, 2))
     assert (found.valid, kinds(found), found.details["lost"]) == ("invalid", ["lost"], 1)
     assert found.summary == (
-        "Lost: process 0 enqueued 1 (0.000 s to 0.500 s) and nobody ever got it, though later process 8 did "
-        "drain -> [2] (2.000 s to 2.500 s)."
+        "Lost: process 0 enqueued 1 (0.000 s to 0.500 s) and it was never delivered, though later "
+        "process 8 did drain -> [2] (2.000 s to 2.500 s)."
     )
     assert found.evidence[0].operations == [0, 1, 4, 5]
 
@@ -67,7 +67,7 @@ def test_a_crashed_dequeue_may_have_taken_one_but_not_two(recorded: Recorded) ->
     assert (one.valid, one.details["missing"]) == ("unknown", 1)
     two = verdict(recorded, enqueue(0, 1), enqueue(1, 2), enqueue(2, 3), crashed, drain(5, 3))
     assert (two.valid, two.details["lost"], two.details["missing"]) == ("invalid", 1, 1)
-    assert "so it is with 2 elements, and only 1 dequeues of unknown outcome" in two.summary
+    assert "this applies to 2 elements, and only 1 dequeues of unknown outcome" in two.summary
 
 
 def test_a_crashed_drain_may_have_taken_everything(recorded: Recorded) -> None:
@@ -108,7 +108,7 @@ def test_what_was_refused_or_never_enqueued_or_only_later_is_a_phantom(recorded:
     refused = verdict(recorded, enqueue(0, 1), enqueue(1, 9, outcome="fail"), drain(2, 1, 9))
     later = verdict(recorded, enqueue(0, 1), dequeue(1, 9), enqueue(2, 9), drain(3, 1))
     assert kinds(never) == kinds(refused) == kinds(later) == ["phantom"]
-    assert "put in only later" in later.summary
+    assert "enqueued only later" in later.summary
 
 
 def test_order_may_be_promised_to_all_or_to_each_producer(recorded: Recorded) -> None:

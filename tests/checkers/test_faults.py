@@ -61,7 +61,7 @@ HEAL = (7.0, "stop-partition", {"cut": [], "leaders": [[2.1, "n1"], [3.4, "n2"]]
 def test_each_fault_is_told_with_its_sides_what_their_clients_did_and_who_led() -> None:
     verdict = judge(CUT, HEAL, served=("n2", "n3"))
     assert verdict.valid == "valid"
-    assert verdict.summary == "1 fault. While any lasted, 20 of 50 operations succeeded."
+    assert verdict.summary == "1 fault. During faults, 20 of 50 operations succeeded."
     assert verdict.details["faults"] == [
         {
             "fault": "partition",

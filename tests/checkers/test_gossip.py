@@ -212,7 +212,7 @@ def test_an_agent_that_left_in_order_and_is_seen_failed_is_caught(recorded: Reco
     failed = {"n1": "n3 failed", "n2": "n3 left"}
     verdict = judged(recorded, views(1), leave(10), by("n1", "n2", at=25, **failed))
     assert verdict.valid == "invalid"
-    assert "n1 saw n3 failed at 25.000 s, although it had left in order by 11.000 s" in verdict.summary
+    assert "n1 saw n3 failed at 25.000 s, although it had left gracefully by 11.000 s" in verdict.summary
     assert verdict.evidence[0].details["kind"] == "leaving"
 
 

@@ -288,7 +288,7 @@ def test_a_set_is_followed_to_the_first_read_that_lacks_what_was_known(recorded:
     )
     violation = follow(SetFollower(linearizable=True), history.ops)
     assert violation is not None and violation.event == 5
-    assert "1 was known when it began, and it lacks it" in violation.summary
+    assert "1 is missing, though it was known when the read began" in violation.summary
     assert follow(SetFollower(), history.ops) is None
 
 

@@ -244,7 +244,7 @@ def test_what_one_transaction_appended_stands_in_its_order_to_whoever_sees_it(
     analysis = analysed(LISTS, at_once("ax1 ax2", "ax3", "rx213"), "read-committed")
     assert analysis.valid == "invalid"
     [evidence] = analysis.verdict().evidence
-    assert "in which 2 does not stand right behind what its transaction had appended" in evidence.summary
+    assert "in which 2 does not directly follow its transaction's previous append" in evidence.summary
     assert evidence.operations == [0, 2, 3, 5]
 
 

@@ -140,7 +140,7 @@ def test_each_case_says_what_it_supposes() -> None:
     analysis = analyse(history, "rw-register", Options(("snapshot-isolation",)))
     told = [evidence.summary for evidence in analysis.verdict().evidence]
     assert analysis.counts["G-nonadjacent-item"] == 1
-    either = "Nobody saw in which order some writes came, and whichever it was, there is such a cycle."
+    either = "The order of some writes was not observed, and every order gives such a cycle."
     for summary, number, order in zip(
         told, "12", ("T3's 5 came before T4's 6 in y", "T4's 6 came before T3's 5 in y"), strict=True
     ):

@@ -139,7 +139,7 @@ def test_an_exported_history_is_the_same_history_to_others(name: str, tmp_path: 
 def test_what_cannot_be_exported_is_said(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     source = history(tmp_path / "history.jsonl", GOOD)
     assert cli.main(["export", str(source), str(tmp_path / "out.csv")]) == USAGE_ERROR
-    assert "out.csv: ends neither in .edn nor in .json" in capsys.readouterr().err
+    assert "out.csv: the name must end in .edn or .json" in capsys.readouterr().err
     assert cli.main(["export", str(tmp_path / "none"), str(tmp_path / "out.edn")]) == USAGE_ERROR
     assert f"{tmp_path / 'none'}: there is no such file" in capsys.readouterr().err
     (tmp_path / "folder.edn").mkdir()

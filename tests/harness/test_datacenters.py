@@ -42,10 +42,10 @@ def test_nodes_and_servers_are_counted_in_each() -> None:
     [
         (["--datacenters=2", "--system=etcd"], "--datacenters=2: etcd can have 1 at most"),
         (["--datacenters=2", "--servers=4"], "--servers=4: there are only 3 nodes in each datacenter"),
-        (["--wan-latency=20"], "--wan-latency: there is one datacenter; --datacenters=3 makes three"),
+        (["--wan-latency=20"], "--wan-latency: there is one datacenter; add more, as in --datacenters=3"),
         (
             ["--datacenters=2", "--containers=a,b,c", "--world=docker"],
-            "--datacenters=2: 3 nodes cannot be shared out among them",
+            "--datacenters=2: 3 nodes cannot be divided evenly among them",
         ),
     ],
 )

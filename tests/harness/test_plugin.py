@@ -116,10 +116,10 @@ def test_a_run_stops_at_its_first_violation_if_it_is_told_to(tmp_path: Path) -> 
 
 def test_a_workload_that_cannot_be_followed_says_so(tmp_path: Path) -> None:
     done = run("--workload=gossip", "--collect-only", "--stop-on-violation", store=tmp_path / "results")
-    assert "splitbrain: gossip cannot be followed: it is judged when it is over" in done.stdout
+    assert "splitbrain: gossip cannot be checked during the run: it is checked at the end" in done.stdout
     options = ("--workload=register", "--reads=stale", "--collect-only", "--stop-on-violation")
     done = run(*options, store=tmp_path / "results")
-    assert "register cannot be followed where reads may be stale" in done.stdout
+    assert "register cannot be checked during the run where reads may be stale" in done.stdout
 
 
 @pytest.mark.parametrize(

@@ -39,7 +39,7 @@ def test_two_bugs_come_in_the_third_night_and_one_is_mended_in_the_fifth(six_nig
         ),
         (
             "1 known bug, no new one",
-            "Of 4 runs 3 were valid and 1 failed. One bug is mended.",
+            "Of 4 runs 3 were valid and 1 failed. One bug is fixed.",
             [(STALE, "goes on"), (LOST, "mended")],
         ),
         (
@@ -50,16 +50,15 @@ def test_two_bugs_come_in_the_third_night_and_one_is_mended_in_the_fifth(six_nig
     ]
     stale, lost = view(seen).bugs
     assert words.story(stale) == (
-        "There since 2026-03-04 22:00 with memory 1.3, in all 4 runs that could show it."
+        "Present since 2026-03-04 22:00 with memory 1.3, in all 4 runs that could show it."
     )
     assert words.story(lost) == (
-        "Mended with memory 1.4 on 2026-03-06 22:00: it was in all 4 runs that could show it in memory 1.3, "
+        "Fixed with memory 1.4 on 2026-03-06 22:00: it was in all 4 runs that could show it in memory 1.3, "
         "and is in none of the 4 since."
     )
     new = view(seen, seen.nights[2].name).bugs[0]
     assert words.story(new) == (
-        "New with memory 1.3: 1.2 did not show it on 2026-03-03 22:00. "
-        "It is in all 2 runs that could show it."
+        "New with memory 1.3: 1.2 did not show it on 2026-03-03 22:00. Seen in all 2 runs that could show it."
     )
 
 
@@ -101,7 +100,7 @@ def test_a_mended_bug_that_comes_again_is_back() -> None:
     again = lost(history("xxxx....x"))
     assert again.status == "back"
     assert again.first.night.startswith("20260309")
-    assert words.story(again).startswith("It had been mended, and is back with s 1.8: 1.7 did not show it")
+    assert words.story(again).startswith("Back after being fixed with s 1.8: 1.7 did not show it")
 
 
 def test_a_run_without_a_verdict_mends_nothing() -> None:
@@ -176,7 +175,7 @@ def test_a_planned_night_has_the_runs_that_its_record_names(nights: Nights) -> N
         ("skipped", "All that ran kept its promises", "The plan is done: 1 done, 1 skipped."),
         (
             "interrupted",
-            "Nothing failed, not all has run",
+            "Nothing failed, but some runs did not finish",
             "The plan was not finished: 1 done, 1 interrupted.",
         ),
     ],

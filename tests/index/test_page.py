@@ -26,8 +26,8 @@ def text_of(page: Path) -> str:
 def test_the_page_says_what_is_new_what_goes_on_and_what_is_mended(six_nights: Nights) -> None:
     last = text_of(index.update(six_nights.root))
     assert "1 known bug, no new one" in last
-    assert "Stale reads known There since 2026-03-04 22:00 with memory 1.3" in last
-    assert "Acknowledged writes were lost mended Mended with memory 1.4 on 2026-03-06 22:00" in last
+    assert "Stale reads known Present since 2026-03-04 22:00 with memory 1.3" in last
+    assert "Acknowledged writes were lost fixed Fixed with memory 1.4 on 2026-03-06 22:00" in last
     assert "splitbrain test --system=memory --workload=register --nemesis=partition --seed=7" in last
     third = text_of(six_nights.root / "nights" / "20260304T220000" / "index.html")
     assert "2 new bugs" in third
@@ -50,7 +50,7 @@ def test_no_link_is_left_to_reports_that_were_cleaned(six_nights: Nights) -> Non
     for page in [six_nights.root / "index.html", *six_nights.root.glob("nights/2*/index.html")]:
         for link in re.findall(r'<a [^>]*href="([^"#][^"]*)"', page.read_text()):
             assert (page.parent / link).is_file()
-    assert "There since 2026-03-04 22:00 with memory 1.3" in text_of(six_nights.root / "index.html")
+    assert "Present since 2026-03-04 22:00 with memory 1.3" in text_of(six_nights.root / "index.html")
 
 
 def test_a_night_without_a_run_has_a_page_that_says_so(tmp_path: Path) -> None:

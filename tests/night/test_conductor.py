@@ -114,7 +114,7 @@ def test_no_run_begins_that_would_not_be_over_in_time(tmp_path: Path) -> None:
         (["--time-limit=10"], "done"),
         (["--time-limit=600"], "skipped"),
     ]
-    assert over[1].reason == "the time of the night was over"
+    assert over[1].reason == "the night's time budget ran out"
 
 
 def test_two_runs_never_share_a_host(tmp_path: Path) -> None:

@@ -156,7 +156,7 @@ def test_a_night_that_was_interrupted_is_true_and_goes_on_when_asked(number: int
     assert halted.finished is None
     assert sorted(one.state for one in halted.entries) == ["done", "done", "interrupted", "interrupted"]
     if number != signal.SIGKILL:
-        assert "--resume goes on with it" in err
+        assert "continue it with splitbrain night --resume" in err
     # Whatever was under way notices by itself that its night is dead: soon, and long before its own end.
     wait_for(lambda: not any(locks.held(history.parent / store.LOCK) for history in histories))
     for history in histories:
@@ -180,7 +180,7 @@ def test_a_night_on_a_full_disk_goes_on_once_there_is_room(tmp_path: Path) -> No
         ballast = tmp_path / "store" / "ballast"
         ballast.write_bytes(bytes(30 << 20))
         told = run(tmp_path, plan(tmp_path, QUICK), expect=5)
-        assert "too few for another run; splitbrain night --resume goes on with it" in told
+        assert "too few for another run; continue it with splitbrain night --resume" in told
         assert [entry.state for entry in last(tmp_path).entries] == ["planned"]
         ballast.unlink()
         run(tmp_path, "--resume", expect=0)

@@ -72,7 +72,7 @@ def test_what_cannot_be_done_is_planned_and_skipped_with_its_reason(tmp_path: Pa
         ("budget = ", "night.toml: Invalid value"),
         ('budget = "soon"\n[[runs]]', "night.toml: budget: must be a time like"),
         ("seed = 3", "night.toml: no key 'seed'; there are budget and"),
-        ("budget = 60", r"night.toml: it plans nothing: each \[\[runs\]\]"),
+        ("budget = 60", r"night.toml: the plan has no runs: add a \[\[runs\]\]"),
         (
             "[[runs]]\n[[runs]]\nnodess = 3",
             r"night.toml: \[\[runs\]\] number 2: no key 'nodess'; there are seeds, world",

@@ -48,7 +48,7 @@ def test_what_ran_when_a_night_was_killed_has_been_interrupted(tmp_path: Path) -
         assert night.stdout is not None and night.stdout.readline() == b"begun\n"
         assert record.goes_on(folder)
         assert [entry.state for entry in record.read(folder).entries] == ["done", "running", "planned"]
-        with pytest.raises(StoreError, match="goes on in another process"):
+        with pytest.raises(StoreError, match="is running in another process"):
             record.Keeper(folder, NIGHT)
 
         night.send_signal(signal.SIGKILL)

@@ -98,4 +98,4 @@ def test_a_run_that_is_too_long_is_not_carried_and_the_page_says_so(
 ) -> None:
     monkeypatch.setattr(carried, "PACKED_MAX", 100)
     directory, _ = ran(folder)
-    assert "The run is too long for this file to carry it" in (directory / "report.html").read_text()
+    assert "The run is too long to embed in this file" in (directory / "report.html").read_text()

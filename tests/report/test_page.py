@@ -187,7 +187,7 @@ def test_a_set_workload_with_a_huge_final_read_is_abbreviated(synthetic: Synthet
 
 def test_sixty_nodes_get_one_row_each_of_membership(synthetic: Synthetic, tmp_path: Path) -> None:
     page = written(synthetic(1_200, 60), tmp_path)
-    assert "For each node, the worst that any other node held of it." in words_of(page)
+    assert "For each node, the worst status that any other node reported for it." in words_of(page)
     assert len(page) < 4_000_000
 
 

@@ -162,7 +162,7 @@ def test_a_verdict_that_says_only_its_evidence_is_no_empty_sentence() -> None:
     evidence = Evidence(summary="Lost: 3 was acknowledged.")
     lost = Verdict(checker="set-full", valid="invalid", summary=evidence.summary, evidence=[evidence])
     judged = msgspec.structs.replace(results("invalid", lost), summary=f"set-full: {evidence.summary}")
-    assert words.headline(judged)[2] == "What shows it follows."
+    assert words.headline(judged)[2] == "The evidence is below."
 
 
 def test_durations_have_three_digits_and_a_unit() -> None:
