@@ -28,8 +28,6 @@ class Observed(NamedTuple):
     """The version that it found; or NOTHING, or UNKNOWN, also if it is no read."""
     left: NDArray[np.int64]
     """The version that its client has seen by then: with what its transaction had added to what it found."""
-    added: NDArray[np.bool_]
-    """Whether all that its transaction had written there comes on top of what it found."""
     older: NDArray[np.int64]
     newer: NDArray[np.int64]
     """Pairs of versions whose order reads have shown."""
@@ -62,12 +60,7 @@ def demands(
     before, after = np.empty(3 * micros, np.int64), np.empty(3 * micros, np.int64)
     used = 0
     last = np.full(places, -1, np.int64)
-    wrote = np.full(places, -1, np.int64)  # the newest
-    by = np.full(places, -1, np.int64)  # in which transaction
-    earlier = np.full(places, -1, np.int64)  # last, before that transaction
     read = np.full(places, -1, np.int64)
-    previous = np.full(micros, NOTHING, np.int64)  # of a list's versions
-    previous[observed.newer] = observed.older
     for t in range(len(happened)):
         for i in range(begin[t], begin[t + 1] if happened[t] else begin[t]):
             s = place[i]
@@ -76,36 +69,21 @@ def demands(
                     source[used], target[used], why[used] = last[s], i, OWN
                     before[used], after[used] = last[s], i
                     used += 1
-                if by[s] != t:
-                    earlier[s] = wrote[s]
-                last[s], by[s] = i, t
-                if wrote[s] < 0 or observed.rank[i] >= observed.rank[wrote[s]]:
-                    wrote[s] = i
+                last[s] = i
                 continue
             if observed.left[i] == UNKNOWN:
                 continue
             if observed.found[i] != UNKNOWN:
-                own = earlier[s] if by[s] == t and observed.added[i] else wrote[s]
-                for reason, past in ((READ_YOUR_WRITES, own), (MONOTONIC_READS, read[s])):
+                for reason, past in ((READ_YOUR_WRITES, last[s]), (MONOTONIC_READS, read[s])):
                     if past < 0:
                         continue
                     version = past if reason == READ_YOUR_WRITES else observed.left[past]
-                    if observed.added[i] and begin[t] <= version < i:
-                        version = observed.found[past]  # its own is there; and what was there before?
-                    # The client had read its own future, and that is here as well.
-                    newest = observed.rank[observed.left[i]] if observed.left[i] >= 0 else -1
-                    while (
-                        observed.added[i]
-                        and begin[t] <= version < begin[t + 1]
-                        and observed.rank[version] <= newest
-                    ):
-                        version = previous[version]
                     if version >= 0 and version != observed.found[i]:
                         source[used], target[used], why[used] = version, observed.found[i], reason
                         before[used], after[used] = past, i
                         used += 1
             read[s] = i
-    wrote[:] = -1  # the oldest, from here on
+    wrote = np.full(places, -1, np.int64)  # the oldest, from here on
     for i in range(micros - 1, -1, -1):
         s = place[i]
         if writes[i]:
@@ -121,3 +99,37 @@ def demands(
         if target[e] == NOTHING:
             target[e] = micros + key[after[e]]
     return Demands(source[:used], target[:used], why[:used], before[:used], after[:used])
+
+
+@njit(cache=True, nogil=True)
+def omissions(
+    reads: NDArray[np.bool_],
+    appends: NDArray[np.bool_],
+    place: NDArray[np.int64],
+    value: NDArray[np.int64],
+    low: NDArray[np.int64],
+    high: NDArray[np.int64],
+    elements: NDArray[np.int64],
+) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
+    """For each read of a list: an earlier append of its client that it lacks, and the client's previous read
+    if it lacks an element of that one. -1 where it lacks nothing."""
+    places, micros = place.max() + 1, len(place)
+    missed_append, missed_read = np.full(micros, -1, np.int64), np.full(micros, -1, np.int64)
+    last_append, last_read = np.full(places, -1, np.int64), np.full(places, -1, np.int64)
+    previous_append = np.full(micros, -1, np.int64)
+    for i in range(micros):
+        s = place[i]
+        if appends[i]:
+            previous_append[i], last_append[s] = last_append[s], i
+        elif reads[i]:
+            shown = set(elements[low[i] : high[i]])
+            append = last_append[s]
+            while append >= 0 and value[append] in shown:
+                append = previous_append[append]
+            missed_append[i] = append
+            past, last_read[s] = last_read[s], i
+            if past >= 0:
+                for element in elements[low[past] : high[past]]:
+                    if element not in shown:
+                        missed_read[i] = past
+    return missed_append, missed_read

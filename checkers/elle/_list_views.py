@@ -56,22 +56,19 @@ def observed(
     """The version of a list is its last element's append."""
     count = len(lists.key)
     found, left = np.full(count, UNKNOWN, np.int64), np.full(count, UNKNOWN, np.int64)
-    added = np.zeros(count, np.bool_)
     for i in range(count):
         if not lists.reads[i] or not lists.ok[lists.of[i]] or seen[i] == -1:
             continue
-        own, mine, appended, last = -1, 0, 0, UNKNOWN
+        own, mine, last = -1, 0, UNKNOWN
         before = lists.previous[i]
         j = before
         while j >= 0:
             at = lists.high[i] - 1 - mine
             if not lists.reads[j]:
                 own = j if own < 0 else own
-                appended += 1
                 if at >= lists.low[i] and lists.elements[at] == lists.value[j]:
                     mine += 1
             j = lists.previous[j]
-        added[i] = mine == appended
         if seen[i] >= 0:  # else it says no more than the one before
             last = _version(lists, orders, i, seen[i])
             others = seen[i]
@@ -102,7 +99,7 @@ def observed(
             older[used], newer[used] = known[lists.key[i]], i
             used += 1
     rank = np.where(orders.position < 0, count, orders.position)
-    return Observed(found, left, added, older[:used], newer[:used], rank)
+    return Observed(found, left, older[:used], newer[:used], rank)
 
 
 @njit(cache=True, nogil=True)

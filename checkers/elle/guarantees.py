@@ -26,7 +26,7 @@ Viotti and M. Vukolic, "Consistency in Non-Transactional Distributed Storage Sys
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -48,7 +48,7 @@ from splitbrain.checkers.elle.cases import Case
 from splitbrain.checkers.elle.transactions import APPEND, READ, Transactions
 from splitbrain.checkers.elle.words import value_text
 from splitbrain.checkers.linearizability._zones import intern
-from splitbrain.harness.history import FAIL, INFO
+from splitbrain.harness.history import FAIL, INFO, OK
 
 if TYPE_CHECKING:
     from splitbrain.checkers.elle.analysis import History
@@ -84,19 +84,17 @@ def find(history: History, models: Collection[str]) -> dict[str, list[Case]]:
     of = transactions.writers
     process = intern(np.zeros(len(transactions), np.int32), transactions.process)
     observed = history.observed()
+    writes = (transactions.kind != READ) & history.happened[of]
+    place = intern(process[of].astype(np.int32), transactions.key)
     made = _guarantees.demands(
-        transactions.begin,
-        history.happened,
-        (transactions.kind != READ) & history.happened[of],
-        intern(process[of].astype(np.int32), transactions.key),
-        transactions.key,
-        observed,
+        transactions.begin, history.happened, writes, place, transactions.key, observed
     )
-    # Of lists it is known, and may say otherwise: that is monotonic-writes alone.
-    in_turn = not (transactions.kind == APPEND).any()
     demanded = [GUARANTEES[model].demands for model in models]
-    counts = np.isin(made.why, [*demanded, OWN] if in_turn else demanded)
-    edges = _with_known(Demands._make(column[counts] for column in made), observed, len(transactions.kind))
+    if (transactions.kind == APPEND).any():
+        made = _joined([_only(made, [OWN, WRITES_FOLLOW_READS]), *_omissions(transactions, writes, place)])
+    else:
+        demanded.append(OWN)  # rule 1
+    edges = _with_known(_only(made, demanded), observed, len(transactions.kind))
     if len(transactions.keys) > 1:
         edges = _joined([edges, *_between_keys(history, observed, models)])
     return {anomaly: cases} if (cases := _circles(transactions, edges, anomaly)) else {}
@@ -140,6 +138,21 @@ def unproven(models: Collection[str]) -> str:
     )
 
 
+def _omissions(transactions: Transactions, appends: NDArray[np.bool_], place: Micros) -> Iterator[Demands]:
+    """Reads of lists that lack an element which their client appended or read before.
+
+    A list shows all its elements, so no order of versions is needed. Each omission demands the impossible: a
+    version that is older than nothing.
+    """
+    reads = (transactions.kind == READ) & (transactions.outcome == OK)[transactions.writers]
+    missed = _guarantees.omissions(
+        reads, appends, place, transactions.value, transactions.low, transactions.high, transactions.elements
+    )
+    for why, past in zip((READ_YOUR_WRITES, MONOTONIC_READS), missed, strict=True):
+        read = np.flatnonzero(past >= 0)
+        yield _demands(past[read], len(place) + transactions.key[read], why, past[read], read)
+
+
 def _between_keys(history: History, observed: _guarantees.Observed, models: Collection[str]) -> list[Demands]:
     """What a client's writes come after, whatever the keys. What it has read until then is a node of its own,
     after the micro-operations and the keys: one for each read."""
@@ -170,6 +183,11 @@ def _between_keys(history: History, observed: _guarantees.Observed, models: Coll
 
 def _demands(source: Micros, target: Micros, why: int, before: Micros, after: Micros) -> Demands:
     return Demands(source, target, np.full(len(source), why, np.int8), before, after)
+
+
+def _only(made: Demands, reasons: Sequence[int]) -> Demands:
+    kept = np.isin(made.why, reasons)
+    return Demands._make(column[kept] for column in made)
 
 
 def _joined(parts: Sequence[Demands]) -> Demands:

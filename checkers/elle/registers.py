@@ -194,7 +194,7 @@ class RwRegister:
     def observed(self) -> Observed:
         saw = np.where(self.saw >= NOTHING, self.saw, UNKNOWN)
         none = np.empty(0, np.int64)
-        return Observed(saw, saw, np.zeros(len(saw), np.bool_), none, none, np.zeros_like(saw))
+        return Observed(saw, saw, none, none, np.zeros_like(saw))
 
     def unordered(self) -> list[list[Write]]:
         """By key: what each transaction left there."""

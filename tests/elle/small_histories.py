@@ -21,8 +21,8 @@ PROCESSES = 3
 class _Recorder:
     """Clients that begin transactions, a database that executes them, clients that hear of it."""
 
-    def __init__(self, draw: st.DrawFn, workload: str, keys: int) -> None:
-        self.draw = draw
+    def __init__(self, random: Random, workload: str, keys: int) -> None:
+        self.random = random
         self.write = "append" if workload == "list-append" else "w"
         self.keys = keys
         self.events: list[tuple[OpType, int, list[list[Any]]]] = []
@@ -33,13 +33,13 @@ class _Recorder:
         self.states: list[dict[str, Any]] = [{}]
         """All that the database has been."""
         self.values = 0
-        self.flawed = draw(st.booleans())
+        self.flawed = random.choice((False, True))
 
     def begin(self, thread: int) -> None:
         micro: list[list[Any]] = []
-        for _ in range(self.draw(st.integers(1, 3))):
-            key = "xyz"[self.draw(st.integers(0, self.keys - 1))]
-            if self.draw(st.booleans()):
+        for _ in range(self.random.randint(1, 3)):
+            key = "xyz"[self.random.randint(0, self.keys - 1)]
+            if self.random.choice((False, True)):
                 micro.append(["r", key, None])
             else:
                 self.values += 1
@@ -49,8 +49,8 @@ class _Recorder:
 
     def execute(self, thread: int) -> None:
         """Mostly on the newest state; sometimes reads come from an older one, or one by one from any."""
-        flaw = self.draw(st.integers(0, 9)) if self.flawed else 0
-        ago = self.draw(st.integers(1, 2)) if flaw >= 4 else 0
+        flaw = self.random.randint(0, 9) if self.flawed else 0
+        ago = self.random.randint(1, 2) if flaw >= 4 else 0
         snapshot = self.states[max(0, len(self.states) - 1 - ago)]
         state = dict(self.states[-1])
         seen = dict(snapshot)
@@ -58,7 +58,7 @@ class _Recorder:
         for f, key, value in self.open[thread]:
             if f == "r":
                 if flaw >= 8:
-                    seen = {**self.states[self.draw(st.integers(0, len(self.states) - 1))]}
+                    seen = {**self.states[self.random.randint(0, len(self.states) - 1)]}
                 micro.append(["r", key, seen.get(key)])
                 continue
             for version in (state, seen):
@@ -70,10 +70,10 @@ class _Recorder:
     def end(self, thread: int) -> None:
         micro = self.open.pop(thread)
         done = self.executed.pop(thread, None)
-        outcome = self.draw(st.sampled_from(["ok"] * 8 + ["info", "fail"]))
+        outcome = self.random.choice(["ok"] * 8 + ["info", "fail"])
         if done is not None and outcome != "info":
             # A lie now and then: it failed, and was executed.
-            type_: OpType = "ok" if outcome == "ok" or self.draw(st.integers(0, 3)) else "fail"
+            type_: OpType = "ok" if outcome == "ok" or self.random.randint(0, 3) else "fail"
             self.events.append((type_, self.process[thread], done if type_ == "ok" else micro))
         elif done is None and outcome == "fail":
             self.events.append(("fail", self.process[thread], micro))
@@ -82,20 +82,28 @@ class _Recorder:
             self.process[thread] += PROCESSES
 
 
-@st.composite
-def histories(draw: st.DrawFn, workload: str, transactions: int = 5) -> History:
-    recorder = _Recorder(draw, workload, keys=draw(st.integers(1, 3)))
+def histories(workload: str, transactions: int = 5) -> st.SearchStrategy[History]:
+    return st.randoms().map(lambda random: executed(random, workload, transactions))
+
+
+def hearsay(workload: str) -> st.SearchStrategy[History]:
+    return st.randoms().map(lambda random: invented(random, workload))
+
+
+def executed(random: Random, workload: str, transactions: int = 5) -> History:
+    """Clients of a database, which is flawed in half of all histories."""
+    recorder = _Recorder(random, workload, keys=random.randint(1, 3))
     begun = 0
     while begun < transactions or recorder.open:
-        thread = draw(st.integers(0, PROCESSES - 1))
+        thread = random.randint(0, PROCESSES - 1)
         if thread not in recorder.open:
             if begun >= transactions:
-                thread = draw(st.sampled_from(sorted(recorder.open)))
+                thread = random.choice(sorted(recorder.open))
             else:
                 recorder.begin(thread)
                 begun += 1
                 continue
-        if thread in recorder.executed or draw(st.integers(0, 5)) == 0:
+        if thread in recorder.executed or random.randint(0, 5) == 0:
             recorder.end(thread)
         else:
             recorder.execute(thread)
@@ -107,10 +115,8 @@ def histories(draw: st.DrawFn, workload: str, transactions: int = 5) -> History:
     )
 
 
-@st.composite
-def hearsay(draw: st.DrawFn, workload: str) -> History:
+def invented(random: Random, workload: str) -> History:
     """Clients that begin transactions and are told anything."""
-    random = draw(st.randoms(use_true_random=False))
     keys = "xyz"[: random.randint(1, 3)]
     writes, crashes, fails, odd = (random.choice(n) for n in ((3, 5, 7), (0, 1, 4), (0, 1, 3), (0, 0, 1)))
     process = list(range(random.randint(1, 4)))

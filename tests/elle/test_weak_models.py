@@ -24,10 +24,9 @@ from splitbrain.checkers.elle import consistency, rules
 from splitbrain.checkers.elle.analysis import Options, analyse
 from splitbrain.checkers.elle.guarantees import GUARANTEES, OF_PRAM, stronger
 from splitbrain.checkers.elle.transactions import Workload, from_history
-from splitbrain.checkers.elle.visibility import SIGHTS
 from splitbrain.harness.history import History
-from tests.elle.axioms import guaranteed, is_explained, keeps, single_operations
-from tests.elle.brute_force import read_committed
+from tests.elle.agreement import MODELS, compared
+from tests.elle.axioms import guaranteed, is_explained, single_operations
 from tests.elle.conftest import Analyse, Row
 from tests.elle.small_histories import hearsay, histories
 
@@ -38,28 +37,11 @@ EXHAUSTIVE = settings(
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
     derandomize=not THOROUGH,
 )
-MODELS = ("read-committed", *SIGHTS, "prefix", *GUARANTEES)
 CHOSEN = st.just(MODELS) if THOROUGH else st.sampled_from(MODELS).map(lambda model: (model,))
 
 
-def holds(history: History, model: str) -> bool:
-    """By definition."""
-    if model == "read-committed":
-        return read_committed(history)
-    return guaranteed(history, model) if model in GUARANTEES else keeps(history, model)
-
-
 def agree(history: History, workload: Workload, models: Sequence[str]) -> None:
-    transactions = from_history(history)
-    for model in models:
-        anomalies = () if model in GUARANTEES else ("garbage-read",)
-        analysis = analyse(transactions, workload, Options((model,), anomalies))
-        if analysis.nothing:
-            return
-        if model in GUARANTEES and any("nobody can say" in doubt for doubt in analysis.doubts):
-            assert workload == "list-append"  # reads disagree about what is newer
-            continue
-        expected = "valid" if holds(history, model) else "invalid"
+    for model, analysis, expected in compared(history, workload, models):
         events = [(op.process, op.type, op.value) for op in history.ops]
         assert analysis.valid == expected, (model, analysis.verdict().summary, events)
 
@@ -226,6 +208,20 @@ def test_to_have_read_what_one_appends_later_is_no_step_back_in_time(analysed: A
     assert analysed("list-append", rows, "writes-follow-reads").valid == "invalid"
     for rows, kept in ((sessions("rx1; rx1 ax1"), "valid"), (sessions("rx1; rx ax1"), "invalid")):
         assert analysed("list-append", rows, "monotonic-reads").valid == kept
+
+
+@pytest.mark.parametrize(
+    ("guarantee", "rows"),
+    [
+        ("read-your-writes", sessions("rx1", "ax1 rx12 ax2")),
+        ("read-your-writes", sessions("ax1", "ax2 ax3 rx213")),
+        ("monotonic-reads", sessions("ry", "ry32; ay2 ay3 ry23")),
+    ],
+)
+def test_a_list_that_has_every_element_misses_none_wherever_they_stand(
+    guarantee: str, rows: list[Row], analysed: Analyse
+) -> None:
+    assert analysed("list-append", rows, guarantee).valid == "valid"
 
 
 def test_who_does_not_read_what_it_appended_breaks_read_your_writes_and_all_that_is_stronger(
