@@ -4,7 +4,7 @@ Verifies
     that something happened: a function that was tried and never succeeded once makes the verdict unknown, and
     so does a history without operations. (Jepsen calls the former invalid. But a cas may rightly never
     succeed, and a system that refuses everything breaks no promise of safety: what one has then is a history
-    that proves nothing.)
+    that proves nothing.) A function that the system lacks is named, and does not count.
 Does not verify
     any promise.
 Algorithm and source
@@ -16,10 +16,11 @@ Complexity
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Any
 
 import numpy as np
 
-from splitbrain.harness.history import FAIL, INFO, OK, OPEN, History
+from splitbrain.harness.history import FAIL, INFO, OK, OPEN, UNSUPPORTED, History
 from splitbrain.harness.verdict import Validity, Verdict
 
 _OUTCOMES = {"ok": OK, "fail": FAIL, "info": INFO, "open": OPEN}
@@ -42,6 +43,9 @@ class Stats:
                 name: int((mine == code).sum()) for name, code in _OUTCOMES.items() if (mine == code).any()
             }
         never = [f for f, outcomes in counts.items() if not outcomes.get("ok")]
+        lacking = sorted({op.f for op in history.ops if op.error == UNSUPPORTED} & {*never}) if never else []
+        never = [f for f in never if f not in lacking]
+        details: dict[str, Any] = {"counts": counts}
         valid: Validity = "valid"
         if not counts:
             valid, summary = "unknown", "No client did anything."
@@ -52,4 +56,7 @@ class Stats:
         else:
             ok = int((operations.outcome == OK).sum())
             summary = f"{ok} of {len(operations)} operations succeeded."
-        return Verdict(checker=self.name, valid=valid, summary=summary, details={"counts": counts})
+        if lacking:
+            details["untested"] = f"Not tested: the system has no {', '.join(lacking)}."
+            summary += f" {details['untested']}"
+        return Verdict(checker=self.name, valid=valid, summary=summary, details=details)

@@ -202,6 +202,7 @@ def _checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
     from splitbrain.checkers.faults import Faults
     from splitbrain.checkers.hoped import Hoped
     from splitbrain.checkers.replicas import Replicas
+    from splitbrain.checkers.total_availability import TotalAvailability
     from splitbrain.harness.systems import Replicated
 
     faults = Faults(
@@ -217,6 +218,8 @@ def _checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
     )
     compared = isinstance(test.system, Replicated) and (test.script is None or test.script.final)
     judges = [*own, *([Replicas()] if compared else [])]
+    if test.promise is not None and test.promise.totally_available:
+        judges.append(TotalAvailability())
     if test.promise is not None and not test.promise.given:
         judges = [Hoped(one) for one in judges]
     return [*judges, faults]

@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from pathlib import Path
-from typing import Any, TextIO
+from typing import TextIO
 
 import msgspec
 
@@ -24,8 +24,6 @@ from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.test import Test
 from splitbrain.harness.test import followers as followers_of
 from splitbrain.harness.worlds import Cluster, Configurable, SetupError, World
-
-_SIMULATED_WORLD = "sim"
 
 
 class Missing(Exception):
@@ -76,7 +74,8 @@ def execute(
         with kernels_told(record.name, terminal):
             history = History.read(directory / "history.jsonl", keep=True)
             results = conclude(directory, history, checkers_of(test), problems, test.nemesis.safety_only)
-        if record.world == _SIMULATED_WORLD:
+        # Other worlds need more than a scenario has: hosts, an image.
+        if record.world == "sim" or (record.world == "netns" and results.outcome in ("invalid", "allowed")):
             try:
                 _spell_out(record, test, world, directory, history, phases, results)
             except OSError:
@@ -124,13 +123,13 @@ def _drive(
 def _spell_out(
     record: TestRecord,
     test: Test,
-    world: Any,
+    world: World,
     directory: Path,
     history: History,
     phases: Phases,
     results: Results,
 ) -> None:
-    """A simulated run is also a scenario."""
+    """Write the run as a scenario, which can be replayed and shrunk."""
     from splitbrain.harness.simulation import scenario
 
     shown = scenario.shown_by(results, test.nemesis.safety_only)

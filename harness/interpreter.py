@@ -44,7 +44,7 @@ from splitbrain.harness.history import NEMESIS, Op, OpType
 from splitbrain.harness.raised import raised
 from splitbrain.harness.recorder import Recorder, Unrecordable
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
-from splitbrain.harness.worlds import InjectionError
+from splitbrain.harness.worlds import InjectionError, SetupError
 
 PATIENCE = 1.0
 """Seconds that a thread waits for an answer, on top of what the operation itself asks the system to wait. An
@@ -391,6 +391,9 @@ class Interpreter:
             return ("info", operation.value, str(doubt) or "indeterminate"), False
         except TimeoutError:
             return ("info", operation.value, f"no answer within {self._operation_timeout:g} s"), False
+        except SetupError as mistake:  # it says itself what to mend
+            self._on_bug(str(mistake))
+            return ("info", operation.value, str(mistake)), False
         except Exception as bug:  # a client's bug must not look like the system's fault, nor like nothing
             self._on_bug(f"client of {self._nodes[thread]}, {operation.f}: {raised(bug)}")
             return ("info", operation.value, f"bug in the client: {type(bug).__name__}: {bug}"), False

@@ -108,6 +108,9 @@ def explain(record: TestRecord, directory: Path, results: Results) -> str:
     from splitbrain.harness.report.words import brief
 
     lines = [f"{record.name}: {results.outcome}: {brief(results.summary, results.verdicts)}"]
+    again = ["", f"report: {_report(directory)}", f"again:  {shlex.join(record.command)}"]
+    if results.outcome == "setup failed" and not results.operations:  # checkers have nothing to add
+        return "\n".join(lines + again)
     if (promise := _promise(directory)) is not None:
         lines += ["", f"promise: {promise}"]
     for verdict in results.verdicts:
@@ -118,7 +121,9 @@ def explain(record: TestRecord, directory: Path, results: Results) -> str:
                 if evidence.operations:
                     lines.append(f"    operations {', '.join(map(str, evidence.operations))}")
     lines += [f"problem: {problem.message}" for problem in results.problems]
-    lines += ["", f"report: {_report(directory)}", f"again:  {shlex.join(record.command)}"]
+    lines += again
+    if results.outcome == "invalid" and (scenario := directory / "scenario.json").exists():
+        lines.append(f"shrink: {shlex.join(['splitbrain', 'shrink', str(scenario)])}")
     return "\n".join(lines)
 
 
@@ -132,10 +137,15 @@ def _promise(directory: Path) -> str | None:
 
 
 def _unexpected(results: Results) -> list[str]:
-    """What a reader has to know, also where it does not count: that nobody served any more, and that faults
-    came without their moment."""
+    """What a reader has to know, also where it does not count: that nobody served any more, that faults
+    came without their moment, and which operations the system lacks."""
     dead = [problem.message for problem in results.problems if problem.kind == "recovery"]
-    return dead + [str(one.details["moment"]) for one in results.verdicts if "moment" in one.details]
+    return dead + [
+        str(one.details[name])
+        for one in results.verdicts
+        for name in ("moment", "untested")
+        if name in one.details
+    ]
 
 
 def _faults(results: Results) -> list[str]:

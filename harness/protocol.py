@@ -1,6 +1,7 @@
 """What nodes did, step by step: a file beside the history, for the picture of a run.
 
-A world that looks into nodes tells it (`Transparent`). Times are seconds of the run, as in the history.
+A world that looks into nodes tells it, or an adapter that sees their messages (`Transparent`).
+Times are seconds of the run, as in the history.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
 
     to: str = ""
     about: str = ""
-    """vote, log, gossip."""
+    """vote, log, gossip; or message, of a program whose protocol the harness does not know."""
     says: str = ""
     arrived: float | None = None
     """None: it was lost."""
@@ -47,12 +48,12 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
     ended: bool = False
 
     left_out: int = 0
-    """Of the first step: how many came before it, and are not kept."""
+    """Of the first step: how many steps of the run are not kept."""
 
 
 @runtime_checkable
 class Transparent(Protocol):
-    """A cluster that looks into its nodes."""
+    """A cluster or a system that looks into its nodes."""
 
     def steps(self) -> Sequence[Mapping[str, Any]]:
         """What they have done, with the fields of `Step`; in seconds of the event loop's clock."""

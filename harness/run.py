@@ -46,7 +46,7 @@ from typing import Any, Literal, Protocol
 from splitbrain.harness import generator as gen
 from splitbrain.harness import protocol, replicas, store
 from splitbrain.harness.generator import Generator, GeneratorError, Operation, Source, Thread
-from splitbrain.harness.history import COMPARE, Op
+from splitbrain.harness.history import COMPARE, UNSUPPORTED, Op
 from splitbrain.harness.interpreter import Interpreter
 from splitbrain.harness.leaders import Leaders
 from splitbrain.harness.raised import raised
@@ -224,8 +224,9 @@ class _Run:
                     self._problem("setup", str(error))
 
     def _keep_steps(self, cluster: Cluster, recorder: Recorder) -> None:
-        """What the nodes did, for the picture of the run, if the world looks into them."""
-        if isinstance(cluster, protocol.Transparent) and (steps := cluster.steps()):
+        """What the nodes did, for the picture of the run, if the world or the adapter knows it."""
+        witnesses = [one for one in (cluster, self.test.system) if isinstance(one, protocol.Transparent)]
+        if steps := [step for witness in witnesses for step in witness.steps()]:
             began = asyncio.get_running_loop().time() - recorder.now() / 1e9
             try:
                 protocol.write(self.directory, steps, began)
@@ -555,7 +556,7 @@ class _Run:
 
     def _event(self, event: Op) -> None:
         self.observer.event(event)
-        if event.error is not None:
+        if event.error is not None and self.errors.get(event.f) != UNSUPPORTED:
             self.errors[event.f] = event.error
         if event.type == "ok":  # of a nemesis all is `info`
             self.served = event.time
@@ -609,7 +610,7 @@ class _Run:
         if not counts and not any(problem.kind == "setup" for problem in self.problems):
             self._problem("no-success", "no operation was attempted")
         for f, count in counts.items():
-            if not count["ok"]:
+            if not count["ok"] and self.errors.get(f) != UNSUPPORTED:
                 last = f"; the last: {self.errors[f]}" if f in self.errors else ""
                 self._problem("no-success", f"none of {count['invoke']} {f} operations succeeded{last}")
 

@@ -24,6 +24,7 @@ def registry() -> Mapping[str, str]:
         "bank": "splitbrain.workloads.bank:Bank",
         "long-fork": "splitbrain.workloads.long_fork:LongFork",
         "queue": "splitbrain.workloads.queue:Queue",
+        "kafka": "splitbrain.workloads.kafka:Kafka",
         "counter": "splitbrain.workloads.counter:Counter",
         "echo": "splitbrain.workloads.echo:Echo",
         "ids": "splitbrain.workloads.ids:Ids",

@@ -24,7 +24,7 @@ from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step, fill
-from splitbrain.harness.history import Op
+from splitbrain.harness.history import UNSUPPORTED, Op
 from splitbrain.harness.interpreter import Client
 from splitbrain.harness.systems.clients import KV, Deleting, Refused
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Follower, Test, Workload
@@ -60,7 +60,7 @@ class Register(Workload):
         return 2.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        return RegisterClient(await test.kv(cluster, node, "read", "write", "cas"))
+        return RegisterClient(await test.kv(cluster, node, "read", "write"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         promise, options = test.promise, test.options
@@ -98,6 +98,8 @@ class RegisterClient:
                 await self._kv.delete(key)
             case "write":
                 await self._kv.write(key, operation.value)
+            case "cas" if not hasattr(self._kv, "cas"):
+                raise Refused(UNSUPPORTED)
             case "cas":
                 old, new = operation.value
                 if not await self._kv.cas(key, old, new):
@@ -156,6 +158,8 @@ class Operations(msgspec.Struct, frozen=True):
     """How many keys there have been."""
     values: int = 0
     """The last number that was drawn for a value; not each is written."""
+    compares: bool = True
+    """False once a client has said that the system has no compare-and-set: writes take its place."""
 
     def op(self, context: Context) -> Step:
         process = context.some_free_process()
@@ -170,6 +174,8 @@ class Operations(msgspec.Struct, frozen=True):
             values += 1
             shares = MORTAL if slot.mortal else (("write", WRITES), ("cas", 1 - WRITES))
             (drawn,) = context.random.choices(*zip(*shares, strict=True))
+            if drawn.startswith("cas") and not self.compares:
+                drawn = "write"
             template = slot.operation(drawn, values, process)
         operation = fill(template, context)
         if not isinstance(operation, Operation):
@@ -179,18 +185,19 @@ class Operations(msgspec.Struct, frozen=True):
         if slot.begun >= (OPERATIONS_PER_MORTAL_KEY if slot.mortal else OPERATIONS_PER_KEY):
             slot, keys = slot.next(keys), keys + 1
         slots = (*self.slots[:number], slot, *self.slots[number + 1 :])
-        return operation, Operations(slots, keys, values)
+        return operation, Operations(slots, keys, values, self.compares)
 
     def update(self, context: Context, event: Op) -> Generator:
         if event.error == _UNABLE:
             slots = tuple(msgspec.structs.replace(slot, mortal=False) for slot in self.slots)
-            return Operations(slots, self.keys, self.values)
+            return msgspec.structs.replace(self, slots=slots)
+        if event.error == UNSUPPORTED:
+            return msgspec.structs.replace(self, compares=False)
         if event.type != "ok" or event.f not in ("read", "write", "cas"):
             return self
         for number, slot in enumerate(self.slots):
             if slot.key == event.key:
                 slot = slot.shown(event.value[1] if event.f == "cas" else event.value)
-                return Operations(
-                    (*self.slots[:number], slot, *self.slots[number + 1 :]), self.keys, self.values
-                )
+                slots = (*self.slots[:number], slot, *self.slots[number + 1 :])
+                return msgspec.structs.replace(self, slots=slots)
         return self

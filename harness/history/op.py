@@ -9,6 +9,9 @@ import msgspec
 
 OpType = Literal["invoke", "ok", "fail", "info"]
 NEMESIS = "nemesis"
+UNSUPPORTED = "the system has no such operation"
+"""The error of an operation that the workload can do without. It is not tested, and the run says so."""
+
 COMPARE = "compare-copies"
 """What the nemesis's process does last, without any damage: it asks every node for all that it has."""
 

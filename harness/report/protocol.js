@@ -3,7 +3,7 @@
 //
 // Moments have their order and not their distances: much happens in a millisecond, and then nothing for a second.
 // Only what is near the step that is looked at is drawn.
-window.drawProtocol = ({nodes, steps, faults, broken, looked_into: lookedInto}) => {
+window.drawProtocol = ({nodes, steps, faults, broken, evidence, messages, looked_into: lookedInto}) => {
   const $ = (selector) => document.querySelector(`#protocol ${selector}`);
   const SVG = "http://www.w3.org/2000/svg";
   const LANE = 58, LEFT = 64, TERMS = 8, BAR = 15;
@@ -12,8 +12,12 @@ window.drawProtocol = ({nodes, steps, faults, broken, looked_into: lookedInto}) 
   const BELIEF = {joined: "alive", cleared: "alive", updated: "alive"};
   const bars = rows();
   const TOP = 30 + bars * BAR;
-  const lane = new Map(nodes.map((node, i) => [node, TOP + i * LANE]));
-  const height = TOP + nodes.length * LANE - LANE / 2;
+  const NEAR = 6;  // rows of the transcript before and after the chosen message
+  // Of somebody's own program only the messages are known. Its clients share a lane, and each service has one.
+  const laneOf = (name) => /^c\d+$/.test(name) ? "clients" : name;
+  const lanes = messages ? [...new Set(["clients", ...nodes, ...steps.map((step) => laneOf(step.to))])] : nodes;
+  const lane = new Map(lanes.map((node, i) => [node, TOP + i * LANE]));
+  const height = TOP + lanes.length * LANE - LANE / 2;
   const views = {
     raft: (step) => step.role || step.ended || step.about === "vote" || step.about === "log",
     gossip: (step) => step.member || step.ended || step.about === "gossip",
@@ -46,15 +50,21 @@ window.drawProtocol = ({nodes, steps, faults, broken, looked_into: lookedInto}) 
   }
 
   const end = steps.at(-1).at;
-  const fate = (step) => step.arrived !== undefined ? "arrived" : step.at > end - UNDER_WAY ? "under way" : "lost";
+  // A real network is quick, and a shrunk run is short: there a message that a fault met was lost.
+  const inFault = (step) => messages && faults.some((fault) => fault.start <= step.at && step.at <= fault.end);
+  const fate = (step) => step.arrived !== undefined ? "arrived" : step.at > end - UNDER_WAY && !inFault(step) ? "under way" : "lost";
   const time = (seconds) => `${seconds.toFixed(3)} s`;
   const termClass = (term) => `term term-${term % TERMS}`;
 
   // --- where things are
 
   function choose(view) {
-    const before = shown?.[at]?.at ?? broken ?? Infinity;
-    shown = steps.filter(views[view]);
+    const before = shown?.[at]?.at ?? broken ?? (messages ? 0 : Infinity);
+    shown = messages ? matching(view) : steps.filter(views[view]);
+    if (!shown.length) {
+      $("output").textContent = messages ? "No message has these words." : "Nothing of this protocol is known.";
+      for (const part of ["svg", "tbody"]) $(part).replaceChildren();
+    }
     const times = new Set();
     for (const step of shown) {
       times.add(step.at);
@@ -63,12 +73,25 @@ window.drawProtocol = ({nodes, steps, faults, broken, looked_into: lookedInto}) 
     moments = [...times].sort((one, other) => one - other);
     places = new Float64Array(moments.length);
     for (let i = 1, x = 0; i < moments.length; i++) {
-      x += 7 + Math.min(60, 9 * Math.log2(1 + (moments[i] - moments[i - 1]) * 1000));
+      x += (messages ? 16 : 7) + Math.min(messages ? 30 : 60, 9 * Math.log2(1 + (moments[i] - moments[i - 1]) * 1000));
       places[i] = x;
     }
     $("[type=range]").max = Math.max(shown.length - 1, 0);
     story();
     go(Math.max(0, shown.findLastIndex((step) => step.at <= before)));
+  }
+
+  // The messages that have all these words, and the replies to them. A number has to match as a whole.
+  function matching(text) {
+    const escaped = text.split(/[\s,]+/).filter(Boolean).map((word) => word.replace(/\W/g, "\\$&"));
+    const wanted = escaped.map((word) => new RegExp(`(?<!\\d)${word}${/\d$/.test(word) ? "(?!\\d)" : ""}`));
+    const asked = new Set();
+    return steps.filter((step) => {
+      const [, reply, id] = step.says.match(/( re)? #(\S+)$/) ?? [];
+      const has = wanted.every((word) => word.test(`${step.node} ${step.to} ${step.says} ${fate(step)}`));
+      if (has && id && !reply) asked.add(`${step.node} ${id}`);
+      return has || (reply && asked.has(`${step.to} ${id}`));
+    });
   }
 
   // Of any time, also one between two moments.
@@ -106,11 +129,11 @@ window.drawProtocol = ({nodes, steps, faults, broken, looked_into: lookedInto}) 
       shade.append(make("text", {x: from + 5, y: y + 10}, fault.text.slice(0, Math.floor((wide - 8) / 6.8))));
       parts.push(shade);
     }
-    for (const node of nodes) parts.push(make("line", {class: "row", x1: LEFT, x2: width, y1: lane.get(node), y2: lane.get(node)}));
+    for (const node of lanes) parts.push(make("line", {class: "row", x1: LEFT, x2: width, y1: lane.get(node), y2: lane.get(node)}));
     parts.push(...bands(x, width, left + room), ...near.filter(([step]) => step.to).map(([step, i]) => message(step, i, x)));
     parts.push(make("line", {class: "now", x1: x(shown[at].at), x2: x(shown[at].at), y1: TOP - 24, y2: height}));
     parts.push(make("rect", {class: "cover", x: 0, y: 0, width: LEFT - 4, height}));
-    for (const node of nodes) parts.push(make("text", {class: "name", x: 0, y: lane.get(node) + 5}, node));
+    for (const node of lanes) parts.push(make("text", {class: "name", x: 0, y: lane.get(node) + 5}, node));
     svg.replaceChildren(...parts);
   }
 
@@ -144,8 +167,8 @@ window.drawProtocol = ({nodes, steps, faults, broken, looked_into: lookedInto}) 
   }
 
   function message(step, i, x) {
-    const what = fate(step), lost = what === "lost", from = [x(step.at), lane.get(step.node)];
-    let to = [what === "arrived" ? x(step.arrived) : from[0] + 26, lane.get(step.to) ?? TOP];
+    const what = fate(step), lost = what === "lost", from = [x(step.at), lane.get(laneOf(step.node))];
+    let to = [what === "arrived" ? x(step.arrived) : from[0] + 26, lane.get(laneOf(step.to)) ?? TOP];
     if (what !== "arrived") to = [to[0], from[1] + (to[1] - from[1]) * 0.55];
     const arrow = make("g", {class: `message ${step.about}${what === "arrived" ? "" : " lost"}${i === at ? " chosen" : ""}`, "data-step": i});
     arrow.append(make("title", {}, `${step.node} to ${step.to}: ${step.says} (${what})`));
@@ -153,7 +176,15 @@ window.drawProtocol = ({nodes, steps, faults, broken, looked_into: lookedInto}) 
     arrow.append(make("line", {...line, class: "wide"}), make("line", line));
     if (lost) arrow.append(make("path", {d: `M${to[0] - 4} ${to[1] - 4}l8 8m0-8l-8 8`}));
     if (what === "arrived") arrow.append(make("circle", {cx: to[0], cy: to[1], r: 2.6}));
+    if (messages) arrow.append(label(step.says.split(" ")[0], from, to));
     return arrow;
+  }
+
+  // Along the line, and no longer than the line.
+  function label(text, [x1, y1], [x2, y2]) {
+    const turn = `translate(${(x1 + x2) / 2} ${(y1 + y2) / 2}) rotate(${Math.atan2(y2 - y1, x2 - x1) * 180 / Math.PI})`;
+    const room = Math.max(6, Math.floor(Math.hypot(x2 - x1, y2 - y1) / 6));
+    return make("text", {transform: turn, y: -3, "text-anchor": "middle"}, text.length > room ? `${text.slice(0, room - 1)}…` : text);
   }
 
   // --- what is known now
@@ -199,6 +230,18 @@ window.drawProtocol = ({nodes, steps, faults, broken, looked_into: lookedInto}) 
     }));
   }
 
+  function transcript() {
+    const first = Math.max(0, Math.min(at - NEAR, shown.length - 2 * NEAR - 1));
+    $("thead").replaceChildren(heads("sent", "way", "message"));
+    $("tbody").replaceChildren(...shown.slice(first, first + 2 * NEAR + 1).map((step, i) => {
+      const row = element("tr", first + i === at ? "chosen" : ""), lost = fate(step) === "lost";
+      row.dataset.step = first + i;
+      row.append(element("td", "", time(step.at)), element("td", "", `${step.node} → ${step.to}`));
+      row.append(element("td", lost ? "says gone" : "says", lost ? `${step.says} (lost)` : step.says));
+      return row;
+    }));
+  }
+
   function heads(...words) {
     const row = element("tr");
     row.append(...words.map((word) => Object.assign(element("th", "", word), {scope: "col"})));
@@ -226,7 +269,7 @@ window.drawProtocol = ({nodes, steps, faults, broken, looked_into: lookedInto}) 
     $("[type=range]").setAttribute("aria-valuetext", `${time(shown[at].at)}: ${words(shown[at])}`);
     $("output").textContent = `${time(shown[at].at)}  ${words(shown[at])}`;
     draw();
-    now();
+    if (messages) transcript(); else now();
   }
 
   // --- the story in short: who led, what was lost, what was done to them
@@ -254,6 +297,7 @@ window.drawProtocol = ({nodes, steps, faults, broken, looked_into: lookedInto}) 
       const dropped = old && overwritten(old, step);
       if (dropped) found.push({at: step.at, text: `${step.node} drops entry ${dropped.index} of term ${dropped.term}`, tone: "lost"});
     }
+    found.push(...evidence.map((one) => ({...one, tone: "lost"})));
     if (broken !== null) found.push({at: broken, text: "the promise is broken", tone: "broken"});
     found.sort((one, other) => one.at - other.at);
     $("ol").replaceChildren(...found.slice(-40).map(({at: when, text, tone}) => {
@@ -278,11 +322,11 @@ window.drawProtocol = ({nodes, steps, faults, broken, looked_into: lookedInto}) 
   for (const button of document.querySelectorAll("#protocol [data-by]")) {
     button.addEventListener("click", () => go(at + Number(button.dataset.by)));
   }
-  $("fieldset").addEventListener("change", (event) => choose(event.target.value));
-  $("svg").addEventListener("click", (event) => {
+  $(messages ? "[type=search]" : "fieldset").addEventListener("input", (event) => choose(event.target.value));
+  document.querySelector("#protocol").addEventListener("click", (event) => {
     const chosen = event.target.closest("[data-step]");
     if (chosen) go(Number(chosen.dataset.step));
   });
   addEventListener("resize", () => shown.length && draw());
-  choose("raft");
+  choose(messages ? "" : "raft");
 };

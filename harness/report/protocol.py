@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from splitbrain.harness.history import History
+from splitbrain.harness.history import History, Op
 from splitbrain.harness.protocol import Step
 from splitbrain.harness.report.shades import Lasting
+from splitbrain.harness.report.words import value_text
 from splitbrain.harness.store import Results
+
+MESSAGES_MAX = 20_000
+"""More would slow the page down. The run's folder has the rest."""
+EVIDENCE_MAX = 8
 
 
 def picture(
@@ -19,17 +25,59 @@ def picture(
     history: History | None,
 ) -> dict[str, Any]:
     """Everything that it needs, in seconds."""
+    broken = _broken(steps, results, history)
+    messages = steps[0].about == "message"
+    drawn = _around(steps, broken) if messages else steps
     return {
         "nodes": nodes,
-        "steps": steps,
+        "steps": drawn,
+        "messages": _traffic(steps, nodes, results) if messages else "",
+        "evidence": _evidence(results, history),
         "faults": [
             {"start": one.begin_ns / 1e9, "end": _end(one, history), "colour": one.colour, "text": one.text}
             for one in faults
         ],
-        "broken": _broken(steps, results, history),
-        "omitted": steps[0].left_out,
+        "broken": broken,
+        "omitted": steps[0].left_out + len(steps) - len(drawn),
         "looked_into": any(step.terms for step in steps),
     }
+
+
+def _around(steps: Sequence[Step], broken: float | None) -> Sequence[Step]:
+    """As many messages as a page takes: those that lead to the broken promise, or else the first."""
+    end = 0 if broken is None else bisect_right(steps, broken, key=lambda step: step.at) + MESSAGES_MAX // 10
+    start = max(0, min(end, len(steps)) - MESSAGES_MAX)
+    return steps[start : start + MESSAGES_MAX]
+
+
+def _traffic(steps: Sequence[Step], nodes: Sequence[str], results: Results | None) -> str:
+    count = sum(step.node in nodes and step.to in nodes for step in steps)
+    least = "more than " if steps[0].left_out else ""
+    each = (
+        f", {least}{count / results.operations:.1f} for each operation"
+        if results and results.operations
+        else ""
+    )
+    return f"The nodes sent each other {least}{count:,} messages{each}."
+
+
+def _evidence(results: Results | None, history: History | None) -> list[dict[str, Any]]:
+    """The answers that show the broken promise, for the story."""
+    if results is None or history is None:
+        return []
+    answers = [op for index in _events(results) if (op := history.ops[index]).type == "ok"]
+    return [{"at": op.time / 1e9, "text": _answer(op)} for op in answers[-EVIDENCE_MAX:]]
+
+
+def _answer(op: Op) -> str:
+    key = "" if op.key is None else f" {op.key}"
+    return f"{op.node} answers {op.f}{key}: {value_text(op.value, 24)}"
+
+
+def _events(results: Results) -> list[int]:
+    """Those of the first evidence of each broken promise."""
+    broken = [verdict for verdict in results.verdicts if verdict.valid in ("invalid", "allowed")]
+    return sorted({index for verdict in broken for one in verdict.evidence[:1] for index in one.operations})
 
 
 def _end(fault: Lasting, history: History | None) -> float:
@@ -44,13 +92,7 @@ def _broken(steps: Sequence[Step], results: Results | None, history: History | N
         return None
     if any(problem.kind == "violation" for problem in results.problems):
         return max((step.at for step in steps if not step.ended), default=None)
-    shown = [
-        index
-        for verdict in results.verdicts
-        if verdict.valid in ("invalid", "allowed")
-        for evidence in verdict.evidence[:1]
-        for index in evidence.operations
-    ]
+    shown = _events(results)
     if history is None or not shown:
         return None
     return int(history.time[max(shown)]) / 1e9

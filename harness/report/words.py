@@ -41,6 +41,8 @@ _BROKEN_PROMISES = {
     "delivery lost": "Acknowledged elements were lost",
     "delivery duplicated": "Elements were delivered twice",
     "unique-ids": "Identifiers were handed out twice",
+    "offsets": "Messages of the log are wrong",
+    "total-availability": "Nodes did not serve",
     "counter": "The counter is wrong",
     "bank": "Money appeared or vanished",
     "locks": "Locks are not exclusive",

@@ -11,6 +11,7 @@ import asyncio
 import shlex
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -46,13 +47,18 @@ def add(commands: Any) -> None:
 
     replay = commands.add_parser("replay", help="run a scenario, and make its report")
     replay.add_argument("scenario", type=Path, metavar="SCENARIO", help="a scenario's JSON file")
-    replay.add_argument("--world", default="sim", help="where: sim, or a real one such as netns")
+    replay.add_argument("--world", help="sim, or a real world such as netns (default: where it was recorded)")
     replay.add_argument("--store", type=Path, default=Path("store"), metavar="DIR")
     replay.set_defaults(run=_replay)
 
     shrink = commands.add_parser("shrink", help="make a failing scenario small, and print it as a test")
     shrink.add_argument("scenario", metavar="SCENARIO|SEED", help="a scenario's JSON file, or a seed")
-    shrink.add_argument("--runs", type=count, metavar="N", help="how many runs it may take (default: 1500)")
+    shrink.add_argument(
+        "--runs",
+        type=count,
+        metavar="N",
+        help="how many runs it may take (default: 1500; 40 of real processes)",
+    )
     shrink.add_argument("--out", type=Path, metavar="FILE", help="where the small scenario goes")
     _add_plan(shrink, workload="register")
     shrink.set_defaults(run=_shrink)
@@ -80,6 +86,8 @@ def _add_plan(parser: argparse.ArgumentParser, workload: str) -> None:
 
 def _plan(options: argparse.Namespace) -> Plan:
     """Raises ValueError, UnknownName, NemesisError."""
+    import msgspec
+
     from splitbrain import workloads
     from splitbrain.harness import registry
     from splitbrain.harness.assembly import test_of, unpromised
@@ -116,10 +124,14 @@ def _plan(options: argparse.Namespace) -> Plan:
         operation_timeout=options.op_timeout,
         extra=dict(setting.split("=", 1) for setting in options.setting),
     )
-    for workload in plan.workloads:
-        if why := unpromised(test_of(plan.record(workload, 0))):
-            raise ValueError(f"--workload={workload}: {why}")
-    return plan
+    refusals = {name: why for name in plan.workloads if (why := unpromised(test_of(plan.record(name, 0))))}
+    promised = tuple(name for name in plan.workloads if name not in refusals)
+    for name, why in refusals.items():
+        if options.workload != "all" or not promised:
+            raise ValueError(f"--workload={name}: {why}")
+    if refusals:
+        _say(f"skipped, since {options.system} does not promise them here: {', '.join(refusals)}")
+    return msgspec.structs.replace(plan, workloads=promised)
 
 
 def _say(line: str) -> None:
@@ -217,9 +229,10 @@ def _replay(options: argparse.Namespace) -> int:
 
     try:
         scenario = read(options.scenario)
-        scenario.test(options.world)  # so that what cannot be run is told before anything else
+        world = options.world or scenario.world
+        scenario.test(world)  # so that what cannot be run is told before anything else
         _say(words.script(scenario))
-        directory, results, notes = replay(scenario, options.world, options.store)
+        directory, results, notes = replay(scenario, world, options.store)
     except BrokenScenario as error:
         return _complain(f"splitbrain replay: {error}", BROKEN_INPUT)
     except (registry.UnknownName, NemesisError, StoreError, Unwritable, OSError) as error:
@@ -240,8 +253,8 @@ def _shrink(options: argparse.Namespace) -> int:
     from splitbrain.harness.assembly import workload
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.simulation import words
-    from splitbrain.harness.simulation.scenario import BrokenScenario, encode, read, simulate, simulate_seed
-    from splitbrain.harness.simulation.shrink import RUNS_MAX, NotFailing, shrink
+    from splitbrain.harness.simulation.scenario import BrokenScenario, read, simulate, simulate_seed, write
+    from splitbrain.harness.simulation.shrink import NotFailing, shrink
     from splitbrain.nemesis import NemesisError
 
     small: Scenario | None = None
@@ -249,6 +262,8 @@ def _shrink(options: argparse.Namespace) -> int:
     def on_progress(scenario: Scenario, runs: int) -> None:
         nonlocal small
         small = scenario
+        with suppress(OSError):  # told at the end
+            write(scenario, out)  # any signal may end the search
         sys.stderr.write(f"\r{runs:5} runs: {scenario.size()}".ljust(79))
         sys.stderr.flush()
 
@@ -272,7 +287,9 @@ def _shrink(options: argparse.Namespace) -> int:
     try:
         if record is not None:
             scenario = simulate_seed(record).scenario
-        small = shrink(scenario, runs_max=options.runs or RUNS_MAX, on_progress=on_progress)
+        if scenario.world != "sim":
+            sys.stderr.write(f"shrinking {scenario.size()} on real processes; Ctrl-C keeps the best so far\n")
+        small = shrink(scenario, runs_max=options.runs, on_progress=on_progress)
     except (NotFailing, UnknownName, NemesisError) as error:
         return _complain(f"splitbrain shrink: {error}", USAGE_ERROR)
     except KeyboardInterrupt:
@@ -281,14 +298,16 @@ def _shrink(options: argparse.Namespace) -> int:
         interrupted = True
     sys.stderr.write("\n")
     try:
-        out.write_bytes(encode(small))
+        write(small, out)
         kept = f"scenario: {out}"
     except OSError as error:  # what was found must not be lost: it is in the test, too
         kept = f"the scenario could not be written: {error}"
-    _say(words.script(small, None if interrupted else simulate(small)))
-    _say("")
-    _say(words.test(small))
+    if small.world == "sim":
+        _say(f"{words.script(small, None if interrupted else simulate(small))}\n\n{words.test(small)}")
+    else:
+        _say(words.script(small))
     _say(kept)
+    _say(f"for its report: {shlex.join(['splitbrain', 'replay', str(out)])}")
     if interrupted:
         _say("stopped by Ctrl-C: it may become smaller yet")
         return INTERRUPTED

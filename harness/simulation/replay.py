@@ -33,7 +33,7 @@ def replay(scenario: Scenario, world_name: str, root: Path) -> tuple[Path, Resul
             f"{len(scenario.departures)} departures are left out: only the sim world can repeat them"
         )
     if world_name != Sim.name:
-        notes.append("a real world has its own timing: that it does not fail here does not mean much")
+        notes.append("a real world has its own timing: a failure may not come every time")
     directory = store.create(root, scenario.record(world_name).name).resolve()
     with store.at_work(directory):
         results = _replay(scenario, world_name, test, world, directory)

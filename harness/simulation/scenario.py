@@ -33,7 +33,10 @@ from splitbrain.harness.run import run_in
 from splitbrain.harness.simulation.script import Invocation, Scripted
 from splitbrain.harness.spec import Spec, node_names
 from splitbrain.harness.store import KEPT, Results, TestRecord
+from splitbrain.harness.symptoms import symptoms
 from splitbrain.harness.test import Script, Test
+from splitbrain.harness.verdict import Evidence
+from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.harness.worlds.sim.departures import Departure, Kind
 from splitbrain.harness.worlds.sim.loop import collector_off
@@ -70,11 +73,13 @@ class Departed(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
 
 
 class Scenario(Spec, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One simulated run."""
+    """One run. Only the simulator repeats it exactly."""
 
     version: int = VERSION
     failure: str | None = None
     """What it showed when it was written down (`Simulated.shown`)."""
+    world: str = "sim"
+    """Where it was recorded, and where it is replayed and shrunk."""
     workload: str
     nodes: int = 5
     """In all datacenters together."""
@@ -211,12 +216,23 @@ def encode(scenario: Scenario) -> bytes:
     return ("{\n" + ",\n".join(lines) + "\n}\n").encode()
 
 
+def write(scenario: Scenario, path: Path) -> None:
+    """Replace the file as a whole, or not at all. Raises OSError."""
+    unfinished = path.with_suffix(".part")
+    try:
+        unfinished.write_bytes(encode(scenario))
+        unfinished.replace(path)
+    except OSError:
+        unfinished.unlink(missing_ok=True)
+        raise
+
+
 # --- Running ------------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True)
-class Simulated:
-    """What came of a simulated run."""
+class Played:
+    """What came of a run."""
 
     results: Results
     shown: str | None
@@ -225,6 +241,30 @@ class Simulated:
     scenario: Scenario
     """What happened, spelt out."""
     history: History
+
+    @property
+    def failure(self) -> str | None:
+        """What it shows, unless that is allowed."""
+        return None if self.results.outcome in KEPT else self.shown
+
+    @property
+    def evidence(self) -> Evidence | None:
+        """The first evidence of the checker that `shown` names."""
+        named = (one for one in self.results.verdicts if self.shown == f"{one.valid}: {one.checker}")
+        return next((evidence for verdict in named for evidence in verdict.evidence), None)
+
+    @property
+    def reason(self) -> tuple[str | None, object]:
+        """Finer than `shown`: a stale read and a lost write are two reasons, and so are two crashes."""
+        if self.evidence is not None:
+            return self.shown, self.evidence.details.get("kind")
+        return self.shown, symptoms(self.results)[0] if self.shown in ("crashed", "unknown") else None
+
+
+@dataclass(frozen=True)
+class Simulated(Played):
+    """What came of a simulated run."""
+
     trace: int
     """Equal for equal runs."""
     seconds: float
@@ -232,10 +272,14 @@ class Simulated:
     traps_sprung: int
     """Power cuts at crash points."""
 
-    @property
-    def failure(self) -> str | None:
-        """What it shows, unless that is allowed."""
-        return None if self.results.outcome in KEPT else self.shown
+
+def play(scenario: Scenario) -> Played:
+    """Run it in its own world, and keep no files. Raises as `simulate` does."""
+    if scenario.world == Sim.name:
+        return simulate(scenario)
+    return _play(
+        scenario.test(scenario.world), scenario.record(scenario.world), registry.world(scenario.world)
+    )
 
 
 def simulate(scenario: Scenario) -> Simulated:
@@ -253,7 +297,19 @@ def simulate_seed(record: TestRecord) -> Simulated:
 def _simulate(
     test: Test, record: TestRecord, departures: dict[tuple[str, int], Departure] | None
 ) -> Simulated:
-    world, phases = Sim(departures, tells=False), Phases()
+    world = Sim(departures, tells=False)
+    played = _play(test, record, world)
+    assert world.cluster is not None and world.loop is not None
+    return Simulated(
+        **vars(played),
+        trace=world.loop.trace,
+        seconds=world.loop.now_ns / 1e9,
+        traps_sprung=sum(exit_.status.startswith("power cut when") for exit_ in world.cluster.exits),
+    )
+
+
+def _play(test: Test, record: TestRecord, world: World) -> Played:
+    phases = Phases()
     with TemporaryDirectory(prefix="splitbrain-") as folder:
         directory = Path(folder)
         try:
@@ -265,18 +321,8 @@ def _simulate(
         # `History.read` would come back to the file, which is gone by then.
         history = History(decode_lines((directory / "history.jsonl").read_bytes()))
     results = judge(history, checkers_here(test), problems, test.nemesis.safety_only)
-    assert world.cluster is not None and world.loop is not None
     shown = shown_by(results, test.nemesis.safety_only)
-    scenario = spell_out(record, test, history, phases, world, shown)
-    return Simulated(
-        results,
-        shown,
-        scenario,
-        history,
-        world.loop.trace,
-        world.loop.now_ns / 1e9,
-        sum(exit_.status.startswith("power cut when") for exit_ in world.cluster.exits),
-    )
+    return Played(results, shown, spell_out(record, test, history, phases, world, shown), history)
 
 
 def shown_by(results: Results, safety_only: bool = False) -> str | None:
@@ -300,16 +346,17 @@ def shown_by(results: Results, safety_only: bool = False) -> str | None:
 
 
 def spell_out(
-    record: TestRecord, test: Test, history: History, phases: Phases, world: Sim, shown: str | None
+    record: TestRecord, test: Test, history: History, phases: Phases, world: World, shown: str | None
 ) -> Scenario:
     """The scenario of a run that has been."""
-    assert world.cluster is not None
+    departures = world.cluster.departures.happened if isinstance(world, Sim) and world.cluster else {}
     heal = phases.first.get("heal", len(history))
     faults, left_out = _faults(history, heal)
     final = phases.first.get("final", len(history))
     return Scenario(
         **record.shared(),
         failure=shown,
+        world=record.world,
         workload=record.workload,
         nodes=len(record.nodes),
         rate=record.rate,
@@ -328,7 +375,7 @@ def spell_out(
         faults=faults,
         departures=[
             Departed(place, number, departure.kind, departure.delay_ns / MILLISECOND_NS)
-            for (place, number), departure in world.cluster.departures.happened.items()
+            for (place, number), departure in departures.items()
         ],
     )
 

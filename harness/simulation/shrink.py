@@ -2,8 +2,8 @@
 
 Rules
 -----
-1. A smaller scenario counts if it shows the same (`Simulated.shown`): another bug found on the way is another
-   bug. What is allowed can be made small as well: the shortest way to a stale read explains it best.
+1. A smaller scenario counts if it fails for the same reason (`Played.reason`): a bug found on the way is
+   another bug. An allowed anomaly can be shrunk, too: the shortest way to a stale read explains it best.
 2. Every pass is deterministic and so is their order: the same scenario shrinks to the same, every time. The
    budget is a number of runs, not of seconds.
 3. What is listed and did not happen, because the run had ended before or took another way, is no part of the
@@ -13,6 +13,8 @@ Rules
 5. Everything that an agent hears may make it draw, as a write puts off an election to another random time. So
    without an operation or a fault all that follows may be different, and the failure be missed by chance.
    Once nothing can be left out otherwise, what fails without it under some other `entropy` can be, too.
+6. Real processes have their own timing, so rule 2 does not hold for them. A smaller scenario has to fail
+   twice. Each run takes real time, so the first passes aim at the evidence and at idle time.
 
 Lists are made smaller by delta debugging (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing
 Input", TSE 2002): ever smaller parts are left out. Chance does not reshuffle what is left
@@ -21,18 +23,26 @@ Input", TSE 2002): ever smaller parts are left out. Chance does not reshuffle wh
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from hashlib import blake2b
+from itertools import accumulate, pairwise
 from typing import Any
 
 import msgspec
 
-from splitbrain.harness.simulation.scenario import Fault, Scenario, Simulated, simulate
+from splitbrain.harness.simulation.scenario import Fault, Played, Scenario, play
 from splitbrain.harness.spec import node_names
 
 RUNS_MAX = 1500
 """How many runs a shrink may take: some minutes."""
+REAL_RUNS_MAX = 40
+"""The same on real processes."""
+STEP_SECONDS = 0.2
+"""Between two steps on real processes that are not to race."""
+REAL_ATTEMPTS = 3
+"""How often real processes get the chance to fail as they did."""
 
 
 ENTROPIES = 8
@@ -52,7 +62,8 @@ class Shrinking:
     """One scenario on its way to being small."""
 
     best: Scenario
-    shown: str
+    played: Played
+    """What came of the best."""
     runs_max: int = RUNS_MAX
     on_progress: Callable[[Scenario, int], None] = lambda scenario, runs: None
     enough: Callable[[], bool] = lambda: False
@@ -69,16 +80,24 @@ class Shrinking:
         if self.runs >= self.runs_max or key in self.seen or self.enough():
             return False
         self.seen.add(key)
-        self.runs += 1
-        played = _play(candidate)
-        if played is None or played.shown != self.shown:
+        played = self._fails(candidate)
+        if played is None or (candidate.world != "sim" and self._fails(candidate) is None):
             return False
+        self.played = played
         met = {(departed.place, departed.number) for departed in played.scenario.departures}
         self.best = msgspec.structs.replace(
             candidate, departures=[one for one in candidate.departures if (one.place, one.number) in met]
         )
         self.on_progress(self.best, self.runs)
         return True
+
+    def _fails(self, candidate: Scenario) -> Played | None:
+        self.runs += 1
+        try:
+            played = play(candidate)
+        except (ValueError, KeyError):  # it makes no sense any more
+            return None
+        return played if played.reason == self.played.reason else None
 
     def change(self, **fields: Any) -> bool:
         """Try the best with other values; False if they are the same."""
@@ -96,40 +115,49 @@ class Shrinking:
         return self.reduce(msgspec.structs.replace(self.best, **fields))
 
 
-def _play(scenario: Scenario) -> Simulated | None:
-    """Run it; None if it makes no sense any more."""
-    try:
-        return simulate(scenario)
-    except (ValueError, KeyError):
-        return None
-
-
 def shrink(
     scenario: Scenario,
     *,
-    runs_max: int = RUNS_MAX,
+    runs_max: int | None = None,
     on_progress: Callable[[Scenario, int], None] = lambda scenario, runs: None,
     enough: Callable[[], bool] = lambda: False,
 ) -> Scenario:
     """The smallest scenario found that fails as this one does, once `enough` says so or nothing makes it
     smaller. Raises NotFailing."""
-    played = simulate(scenario)
+    real = scenario.world != "sim"
+    played = _reproduced(scenario) if real else play(scenario)
     if played.shown is None:
         raise NotFailing("the scenario does not fail: there is nothing to shrink")
+    runs_max = runs_max if runs_max is not None else REAL_RUNS_MAX if real else RUNS_MAX
     state = Shrinking(
-        msgspec.structs.replace(scenario, failure=played.shown),
-        played.shown,
-        runs_max,
-        on_progress,
-        enough,
+        msgspec.structs.replace(scenario, failure=played.shown), played, runs_max, on_progress, enough
     )
-    _cut_the_end(state, played)
+    if real:
+        _keep_the_evidence(state)
+        if state.best.operations == scenario.operations:
+            _cut_the_end(state)
+        _repeat(state, _ON_REAL_PROCESSES)
+        return state.best
+    _cut_the_end(state)
+    _drop_other_keys(state)
     _repeat(state, _REDUCTIONS)
     state.entropies = range(ENTROPIES)
     _repeat(state, _REDUCTIONS)
     state.entropies = range(0)
     _repeat(state, (*_SIMPLIFICATIONS, *_REDUCTIONS))
     return state.best
+
+
+def _reproduced(scenario: Scenario) -> Played:
+    """A run on real processes that fails as the recorded run did. Raises NotFailing."""
+    for _ in range(REAL_ATTEMPTS):
+        played = play(scenario)
+        if played.shown is not None and scenario.failure in (None, played.shown):
+            return played
+    raise NotFailing(
+        f"the failure did not come again in {REAL_ATTEMPTS} runs: it is mended, or depends on timing. "
+        f"The last run was {played.results.outcome}: {played.results.summary}"
+    )
 
 
 def _repeat(state: Shrinking, passes: Sequence[Callable[[Shrinking], None]]) -> None:
@@ -143,19 +171,73 @@ def _repeat(state: Shrinking, passes: Sequence[Callable[[Shrinking], None]]) -> 
 # --- Passes -------------------------------------------------------------------------------------------------
 
 
-def _cut_the_end(state: Shrinking, played: Simulated) -> None:
+def _cut_the_end(state: Shrinking) -> None:
     """What came after the failure was seen has nothing to do with it."""
+    played = state.played
     last_ns = int(played.history.time[-1]) if len(played.history) else 0
-    events = [
-        event for verdict in played.results.verdicts for one in verdict.evidence for event in one.operations
-    ]
-    if state.shown.startswith(("invalid", "allowed")) and events:
-        last_ns = played.history.ops[max(events)].time
+    if played.evidence is not None and played.evidence.operations:
+        last_ns = played.history.ops[max(played.evidence.operations)].time
     end = last_ns / 1e9
     state.change(
         operations=[one for one in state.best.operations if one.at <= end],
         faults=[one for one in state.best.faults if one.at <= end],
         time_limit=min(state.best.time_limit, round(end + 0.1, 1)),
+        recovered=state.best.recovered if state.best.world == "sim" else 0.0,
+    )
+
+
+def _drop_other_keys(state: Shrinking) -> None:
+    evidence = state.played.evidence
+    if evidence is not None and evidence.key is not None:
+        state.change(operations=[one for one in state.best.operations if one.key in (evidence.key, None)])
+
+
+def _keep_the_evidence(state: Shrinking) -> None:
+    """Only the operations that show the failure, and no fault that began after them.
+
+    They are first tried one after the other, in the order of their ends and then of their beginnings. Such a
+    scenario depends on no race, and is easy to read.
+    """
+    played, scenario = state.played, state.best
+    events = {*played.evidence.operations} if played.evidence is not None else set()
+    ends = {
+        begun.time / 1e9: (ended if ended is not None and ended.type == "ok" else begun).time / 1e9
+        for begun, ended in played.history.pairs()
+        if begun.index in events
+    }
+    begun = [one for one in played.scenario.operations if one.at in ends]
+    if not 0 < len(begun) < len(scenario.operations):
+        return
+    faults = [one for one in played.scenario.faults if one.at <= max(ends.values())]
+    ended = [msgspec.structs.replace(one, at=ends[one.at]) for one in begun]
+    for operations, shortest in ((ended, STEP_SECONDS), (begun, STEP_SECONDS), (begun, 0.0)):
+        end = max(map(_at, (*operations, *faults))) + STEP_SECONDS
+        few = msgspec.structs.replace(scenario, operations=operations, faults=faults, time_limit=end)
+        if state.try_(_spaced(few, shortest, math.inf)):
+            return
+
+
+def _close_gaps(state: Shrinking) -> None:
+    """Less idle time between the steps: none to speak of, or enough for an election."""
+    for longest in (STEP_SECONDS, 3.0):
+        sooner = _spaced(state.best, 0.0, longest)
+        if sooner.time_limit < state.best.time_limit - longest and state.try_(sooner):
+            return
+
+
+def _spaced(scenario: Scenario, shortest: float, longest: float) -> Scenario:
+    """The same steps in the same order, with gaps of so many seconds between them."""
+    times = sorted({0.0, scenario.time_limit, *map(_at, (*scenario.operations, *scenario.faults))})
+    gaps = (min(max(later - earlier, shortest), longest) for earlier, later in pairwise(times))
+    moved = {old: round(new, 4) for old, new in zip(times, accumulate(gaps, initial=0.0), strict=True)}
+    return msgspec.structs.replace(
+        scenario,
+        operations=sorted(
+            (msgspec.structs.replace(one, at=moved[one.at]) for one in scenario.operations), key=_at
+        ),
+        faults=[msgspec.structs.replace(one, at=moved[one.at]) for one in scenario.faults],
+        time_limit=moved[scenario.time_limit],
+        recovered=0.0,
     )
 
 
@@ -403,6 +485,15 @@ _REDUCTIONS: Sequence[Callable[[Shrinking], None]] = (
     _drop_operations,
     _drop_departures,
     _drop_clients,
+)
+
+_ON_REAL_PROCESSES: Sequence[Callable[[Shrinking], None]] = (
+    _keep_the_evidence,
+    _drop_other_keys,
+    _close_gaps,
+    _drop_the_rest_of_the_run,
+    _drop_faults,
+    _drop_operations,
 )
 
 _SIMPLIFICATIONS: Sequence[Callable[[Shrinking], None]] = (

@@ -29,7 +29,7 @@ import msgspec
 from splitbrain.harness import capacity, registry
 from splitbrain.harness.assembly import workload as workload_of
 from splitbrain.harness.faults import hits
-from splitbrain.harness.simulation.scenario import Scenario, Simulated, encode, simulate_seed
+from splitbrain.harness.simulation.scenario import Scenario, Simulated, simulate_seed, write
 from splitbrain.harness.spec import Spec, node_names
 from splitbrain.harness.store import KEPT, Outcome, TestRecord
 
@@ -133,9 +133,11 @@ class Tally:
     def line(self) -> str:
         """How it goes, in a line."""
         failed, allowed = (sum(map(len, kinds.values())) for kinds in (self.failures, self.allowed))
+        unknown = sum(seed.outcome == "unknown" for seeds in self.failures.values() for seed in seeds)
         return (
             f"{self.seeds:,} seeds, {self.seeds / self.seconds:.1f} a second, "
-            f"{self.virtual_seconds / self.seconds:.0f} virtual seconds a second, {failed} failed"
+            f"{self.virtual_seconds / self.seconds:.0f} virtual seconds a second, {failed - unknown} failed"
+            + (f", {unknown} unknown" if unknown else "")
             + (f", {allowed} allowed" if allowed else "")
         )
 
@@ -251,15 +253,9 @@ def _ctrl_c() -> Iterator[Event]:
 
 def _keep(scenario: Scenario, path: Path, tally: Tally) -> None:
     """Write the scenario, or nothing. (The disk may be full: the seed is known all the same.)"""
-    unfinished = path.with_suffix(".part")
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        try:
-            unfinished.write_bytes(encode(scenario))
-            unfinished.replace(path)
-        except OSError:
-            unfinished.unlink(missing_ok=True)
-            raise
+        write(scenario, path)
     except OSError as error:
         tally.lost.append(f"{path}: {error.strerror}")
     else:

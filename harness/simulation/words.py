@@ -10,6 +10,7 @@ import msgspec
 
 from splitbrain.harness.simulation.scenario import Fault, Scenario, Simulated
 from splitbrain.harness.simulation.script import Invocation
+from splitbrain.harness.spec import node_names
 
 
 def script(scenario: Scenario, played: Simulated | None = None) -> str:
@@ -43,7 +44,7 @@ def script(scenario: Scenario, played: Simulated | None = None) -> str:
 
 
 def _operation(scenario: Scenario, one: Invocation) -> str:
-    node = one.thread % scenario.nodes + 1
+    node = node_names(scenario.nodes, scenario.datacenters)[one.thread % scenario.nodes]
     what = f"{one.f}"
     if one.key is not None:
         what += f" {one.key}"
@@ -53,7 +54,7 @@ def _operation(scenario: Scenario, one: Invocation) -> str:
         what = ", ".join(f"{f} {key}" if f == "r" else f"{f} {key} {value}" for f, key, value in one.value)
     elif one.value is not None:
         what += f" := {one.value}" if one.f == "write" else f" {one.value}"
-    return f"client {one.thread} of n{node}: {what}"
+    return f"client {one.thread} of {node}: {what}"
 
 
 def _fault(fault: Fault) -> str:

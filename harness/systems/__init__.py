@@ -153,8 +153,9 @@ class Promise:
     """Seconds that a read may be behind, at most, where reads may be stale; None: any number."""
     given: bool = True
     """Whether the system itself gives it. If not, users rely on it all the same, and it is judged for them:
-    what
-    breaks it is `allowed`."""
+    what breaks it is `allowed`."""
+    totally_available: bool = False
+    """Whether every node also promises to serve while it is cut off."""
 
     @property
     def fresh(self) -> bool:

@@ -38,7 +38,10 @@ class KV(Protocol):
     async def write(self, key: str, value: Any) -> None: ...
 
     async def cas(self, key: str, old: Any, new: Any) -> bool:
-        """Atomically replace `old` by `new`; False if the value was not `old`. Never retried."""
+        """Atomically replace `old` by `new`; False if the value was not `old`. Never retried.
+
+        A client may lack it: `register` then reads and writes, and the run says so.
+        """
         ...
 
     async def scan(self, prefix: str) -> dict[str, Any]:
@@ -124,6 +127,27 @@ class Queueing(Protocol):
 
     async def dequeue(self, queue: str) -> Any:
         """Take an element that nobody else gets any more; None if the queue is empty."""
+        ...
+
+
+@runtime_checkable
+class Streaming(Protocol):
+    """A client with logs, as Kafka's partitions. Offsets are not negative, and may have gaps."""
+
+    async def send(self, key: str, message: Any) -> int:
+        """Append the message; returns its offset."""
+        ...
+
+    async def poll(self, key: str, offset: int) -> Sequence[tuple[int, Any]]:
+        """The next few messages from this offset on, each after its offset; none at the end of the log."""
+        ...
+
+    async def commit_offset(self, key: str, offset: int) -> None:
+        """Record that the messages up to this offset are processed."""
+        ...
+
+    async def committed_offset(self, key: str) -> int | None:
+        """Where a new consumer begins; None if no offset was committed."""
         ...
 
 

@@ -8,8 +8,11 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from selenium.webdriver import Keys
 
 import splitbrain.harness.report
+from splitbrain.harness import protocol
+from splitbrain.harness.cli import main
 from splitbrain.harness.report import screenshot
 from splitbrain.harness.verdict import Evidence
 
@@ -58,7 +61,20 @@ def small(synthetic: Callable[..., Any], tmp_path_factory: pytest.TempPathFactor
 
 @pytest.fixture(scope="module")
 def large(synthetic: Callable[..., Any], tmp_path_factory: pytest.TempPathFactory) -> Path:
-    return splitbrain.harness.report.write(synthetic(100_000).write(tmp_path_factory.mktemp("large")))
+    """With a minute of protocol."""
+    folder = synthetic(100_000).write(tmp_path_factory.mktemp("large"))
+    protocol.write(folder, requests(10_000, seconds=60), began=0.0)
+    return splitbrain.harness.report.write(folder)
+
+
+def requests(count: int, seconds: float) -> Iterator[dict[str, Any]]:
+    """Reads of twenty keys, with their replies. The first reply is lost."""
+    for n in range(count):
+        at = n * seconds / count
+        message = {"about": "message", "at": at, "arrived": at + 0.001}
+        yield message | {"node": "c1", "to": "n1", "says": f"read key={n % 20} #{n}"}
+        message |= {"at": at + 0.002, "arrived": at + 0.003 if n else None}
+        yield message | {"node": "n1", "to": "c1", "says": f"read_ok value=7 re #{n}"}
 
 
 @pytest.fixture(scope="module")
@@ -392,3 +408,38 @@ def test_the_picture_of_a_page_is_made_by_one_command(small: Path, tmp_path: Pat
     out = tmp_path / "out.png"
     assert screenshot.main([str(small.parent), str(out), "--width=800", "--height=600", "--dark"]) == 0
     assert out.read_bytes()[:8] == b"\x89PNG\r\n\x1a\n"
+
+
+def texts(chromium: Any, selector: str) -> list[str]:
+    return [one.text for one in chromium.find_elements("css selector", f"#protocol {selector}")]
+
+
+def test_figure_8_is_told_on_a_narrow_screen_and_by_keyboard(chromium: Any, tmp_path: Path) -> None:
+    found = Path(__file__).parents[1] / "mutants" / "found" / "CommitsOldTermsByCounting.json"
+    main(["replay", str(found), f"--store={tmp_path}"])
+    screenshot.show(chromium, tmp_path / "latest" / "report.html", width=390, dark=True)
+    story = texts(chromium, ".story button")
+    assert any("of the earlier term" in one for one in story) and "the promise is broken" in story
+    last = texts(chromium, "output")
+    chromium.find_element("css selector", "#protocol [type=range]").send_keys(Keys.HOME)
+    assert texts(chromium, "output") != last
+    assert chromium.execute_script("return document.documentElement.scrollWidth <= innerWidth")
+    assert not screenshot.console(chromium)
+
+
+def test_a_filter_keeps_the_matching_messages_and_their_replies(
+    chromium: Any, synthetic: Callable[..., Any], tmp_path: Path
+) -> None:
+    folder = synthetic(600).write(tmp_path)
+    protocol.write(folder, requests(20, seconds=10), began=0.0)
+    screenshot.show(chromium, splitbrain.harness.report.write(folder))
+    search = chromium.find_element("css selector", "#protocol [type=search]")
+    for words, shown in (
+        ("key=1", ["read key=1 #1", "read_ok value=7 re #1"]),
+        ("(", []),
+        ("lost", ["read_ok value=7 re #0 (lost)"]),
+    ):
+        search.clear()
+        search.send_keys(words)
+        assert texts(chromium, "td.says") == shown
+    assert not screenshot.console(chromium)

@@ -132,11 +132,6 @@ def test_a_workload_that_the_system_promises_nothing_of_is_wrong_usage(
     )
 
 
-def without_numbers(text: str) -> str:
-    """A seed draws something else whenever the simulator or a nemesis learns something new."""
-    return re.sub(r"\d+(?:[.,]\d+)*", "#", text)
-
-
 @pytest.fixture(scope="module")
 def walk_through(tmp_path_factory: pytest.TempPathFactory) -> WalkThrough:
     """Every command of the README, in a folder with nothing but the example."""
@@ -158,7 +153,7 @@ def walk_through(tmp_path_factory: pytest.TempPathFactory) -> WalkThrough:
 @pytest.mark.xdist_group("walk-through")
 @pytest.mark.nightly
 def test_the_walk_through_does_what_it_says(walk_through: WalkThrough) -> None:
-    """`...` stands for anything, and numbers for others."""
+    """`...` stands for anything. If a seed draws something else now, copy the new output into the page."""
     assert [step.command.split()[:2] for step in walk_through.steps] == [
         ["splitbrain", "test"],
         ["splitbrain", "sweep"],
@@ -167,8 +162,7 @@ def test_the_walk_through_does_what_it_says(walk_through: WalkThrough) -> None:
         ["splitbrain", "sweep"],
     ]
     for step in walk_through.steps:
-        expected, seen = without_numbers(step.wanted), without_numbers(step.out)
-        same = doctest.OutputChecker().check_output(expected, seen, doctest.ELLIPSIS)
+        same = doctest.OutputChecker().check_output(step.wanted, step.out, doctest.ELLIPSIS)
         assert same, f"{step.command}\n{step.out}\n{step.err}"
 
 

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 import pytest
 
 from splitbrain.harness.cli import main
+from splitbrain.harness.history import History
 from splitbrain.harness.simulation import words
-from splitbrain.harness.simulation.scenario import Scenario, encode, read, simulate
+from splitbrain.harness.simulation.scenario import Played, Scenario, encode, read, simulate
+from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.simulation.shrink import NotFailing, shrink
+from splitbrain.harness.verdict import Evidence, Verdict
 
 if TYPE_CHECKING:
     from tests.simulation.conftest import Play
@@ -94,3 +98,37 @@ def test_the_command_prints_the_script_and_the_test_and_keeps_the_scenario_that_
     first = play("register", "none", 0, bug="AppliesByChance", nodes=3, servers=3, rate=20.0, time_limit=2.0)
     assert len(small.operations) < len(first.scenario.operations)
     assert shrink(first.scenario, runs_max=RUNS) == small
+
+
+def test_the_best_so_far_is_on_disk_whatever_ends_the_search(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    out, runs = tmp_path / "small.json", iter(range(8))
+
+    def dies_at_last(scenario: Scenario) -> Played:
+        if next(runs, None) is None:
+            raise SystemExit
+        return simulate(scenario)
+
+    monkeypatch.setattr("splitbrain.harness.simulation.shrink.play", dies_at_last)
+    arguments = ["--nemesis=none", "--nodes=3", "--rate=20", "--time-limit=2", "--bug=AppliesByChance"]
+    with pytest.raises(SystemExit):
+        main(["shrink", "0", *arguments, f"--out={out}"])
+    assert read(out).failure == "invalid: Equal States"
+
+
+def test_the_reason_stays_the_same_and_other_keys_go_first(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Any two operations on b show a stale read. Fewer show another anomaly of the same checker."""
+
+    def judged(scenario: Scenario) -> Played:
+        kind = "Stale read" if sum(one.key == "b" for one in scenario.operations) > 1 else "Lost write"
+        evidence = Evidence(summary="", key="b", details={"kind": kind})
+        verdict = Verdict(checker="linearizable", valid="invalid", summary="", evidence=[evidence])
+        results: Any = SimpleNamespace(verdicts=[verdict])
+        return Played(results, "invalid: linearizable", scenario, History([]))
+
+    monkeypatch.setattr("splitbrain.harness.simulation.shrink.play", judged)
+    operations = [Invocation(0.0, 0, "read", key) for key in "abcabcabc"]
+    large = Scenario(workload="register", nodes=3, servers=3, time_limit=0.1, operations=operations)
+    assert [one.key for one in shrink(large, runs_max=1).operations] == ["b"] * 3
+    assert [one.key for one in shrink(large).operations] == ["b"] * 2

@@ -315,3 +315,22 @@ def _works(pid: str) -> bool:
         return b"spawn_main" in Path(f"/proc/{pid}/cmdline").read_bytes()
     except OSError:
         return False
+
+
+def test_without_a_workload_it_sweeps_those_that_are_promised(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    plans: list[Plan] = []
+    monkeypatch.setattr(
+        "splitbrain.harness.simulation.sweep.sweep", lambda plan, *_, **__: plans.append(plan)
+    )
+    main(["sweep", "--seeds=0:1000"])
+    assert [set(plan.workloads) for plan in plans] == [set(PROMISED)]
+    assert "does not promise them here: queue, " in capsys.readouterr().out
+
+
+def test_unknown_is_counted_apart_from_failures() -> None:
+    tally = Tally()
+    for outcome in ("unknown", "unknown", "invalid"):
+        tally.add(Seed("register", 0, outcome, outcome, "", None, 0, {}, 0.0, 0.0))
+    assert tally.line().endswith("1 failed, 2 unknown")

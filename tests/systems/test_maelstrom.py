@@ -1,21 +1,35 @@
-"""Programs in Maelstrom's protocol: the example's broadcast is found to lose messages, and mended not."""
+"""Programs in Maelstrom's protocol: they get what Maelstrom gives them, and their bugs are found."""
 
 from __future__ import annotations
 
+import asyncio
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from splitbrain.checkers.counter import Counter
+from splitbrain.harness import protocol
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.simulation.scenario import Fault, Scenario, play, read
+from splitbrain.harness.simulation.script import Invocation
+from splitbrain.harness.simulation.shrink import shrink
 from splitbrain.harness.store import Results, read_results
-from splitbrain.harness.systems.maelstrom_services import Services
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.maelstrom.client import Client
+from splitbrain.harness.systems.maelstrom.journal import Clock, Journal
+from splitbrain.harness.systems.maelstrom.services import Services
+from splitbrain.harness.systems.maelstrom.settings import Settings
+from splitbrain.harness.worlds.netns import Netns
 from splitbrain.workloads.echo import Echoes
 
-NODE = Path(__file__).parents[2] / "docs" / "examples" / "glomers" / "node.py"
+EXAMPLES = Path(__file__).parents[2] / "docs" / "examples" / "glomers"
+STRICT = Path(__file__).parent / "programs" / "strict.py"
+
+real = pytest.mark.skipif(Netns().missing() is not None, reason=str(Netns().missing()))
 
 
 def history(*rows: tuple[int, str, int, str, Any]) -> History:
@@ -31,20 +45,126 @@ def history(*rows: tuple[int, str, int, str, Any]) -> History:
 def run(store: Path, agent: str, *options: str) -> Results:
     command = [sys.executable, "-m", "splitbrain.harness.cli", "test", "--system=maelstrom", "--nodes=3"]
     subprocess.run(
-        [*command, f"--agent={agent}", f"--store={store}", *options], capture_output=True, check=False
+        [*command, f"--agent={agent}", f"--store={store}", *options],
+        cwd=EXAMPLES,
+        capture_output=True,
+        check=False,
     )
     return read_results((store / "latest").resolve())
 
 
+def scenario(workload: str, program: Path, *arguments: str, **fields: Any) -> Scenario:
+    agent = [sys.executable, str(program), *arguments]
+    fields = {"nodes": 3, "servers": 3, "concurrency": 3, "time_limit": 0.1, **fields}
+    return Scenario(system="maelstrom", world="netns", workload=workload, agent=agent, **fields)
+
+
+@real
 def test_messages_that_are_told_once_are_lost_where_a_link_was_cut(tmp_path: Path) -> None:
-    results = run(tmp_path, str(NODE), "--workload=set", "--nemesis=partition:halves", "--time-limit=5")
+    options = "--workload=set", "--nemesis=partition:halves", "--time-limit=5", "--setting=convergence=2"
+    results = run(tmp_path, "./node.py", *options)
     assert results.outcome == "invalid" and "Lost" in results.summary, results
+    steps = protocol.read(tmp_path / "latest")
+    assert any(step.says.startswith("gossip") and step.arrived is None for step in steps)
+    assert any(step.says.startswith("gossip") and step.arrived is not None for step in steps)
+    assert {step.to for step in steps if step.says.startswith("topology ")} == {"n1", "n2", "n3"}
+    assert read(tmp_path / "latest" / "scenario.json").world == "netns"
 
 
+@real
+def test_a_register_without_cas_is_judged_and_the_verdict_says_what_was_not_tested(tmp_path: Path) -> None:
+    results = run(
+        tmp_path, f"{sys.executable} register.py --forward-reads", "--workload=register", "--time-limit=2"
+    )
+    assert results.outcome == "valid", results
+    assert "Not tested: the system has no cas." in (tmp_path / "latest" / "report.html").read_text()
+
+
+@real
+@pytest.mark.alone
+def test_a_failure_of_real_processes_shrinks_to_its_evidence() -> None:
+    noise = [Invocation(n / 20, 2, "read", "r1") for n in range(20)]
+    stale = [Invocation(0.5, 0, "write", "r0", 1), Invocation(2.0, 1, "read", "r0")]
+    cut = Fault(0.0, "start-partition", {"cut": [["n1", "n2"]]})
+    large = scenario(
+        "register", EXAMPLES / "register.py", operations=noise + stale, faults=[cut], time_limit=2.2
+    )
+    small = shrink(large, runs_max=2)
+    assert [(one.f, one.key) for one in small.operations] == [("write", "r0"), ("read", "r0")]
+    assert small.failure == "invalid: linearizable"
+
+
+@real
+@pytest.mark.parametrize(("service", "outcome"), [("lin-kv", "valid"), ("lww-kv", "invalid")])
+def test_logs_need_a_linearizable_service(service: str, outcome: str, tmp_path: Path) -> None:
+    options = "--workload=kafka", "--time-limit=3", "--setting=convergence=0.1", "--seed=1"
+    results = run(tmp_path, f"{sys.executable} kafka.py {service}", *options)
+    assert results.outcome == outcome, results
+
+
+@real
+def test_early_and_large_messages_arrive_also_at_n0() -> None:
+    results = play(scenario("echo", STRICT, "n0", extra={"first": "n0"})).results
+    assert results.outcome == "valid", results
+
+
+@real
+@pytest.mark.parametrize(
+    ("mistake", "told"),
+    [
+        ("n0", "add --setting=first=n0"),
+        ("type", "its type must be echo_ok or error"),
+        ("field", "the field `echo` is missing"),
+        ("in_reply_to", "set it to the request's msg_id"),
+    ],
+)
+def test_a_mistake_in_the_protocol_is_told_with_its_remedy(mistake: str, told: str) -> None:
+    results = play(scenario("echo", STRICT, mistake)).results
+    assert results.outcome == "setup failed" and results.summary.endswith(told), results
+
+
+@pytest.mark.parametrize(
+    ("code", "raised"), [(0, Indeterminate), (13, Indeterminate), (1000, Indeterminate), (11, Refused)]
+)
+def test_keys_are_integers_and_only_definite_errors_are_failures(code: int, raised: type[Exception]) -> None:
+    async def ask(client: str, node: str, body: dict[str, Any]) -> dict[str, Any]:
+        assert body == {"type": "write", "key": 12, "value": 1}
+        return {"type": "error", "code": code}
+
+    hub: Any = SimpleNamespace(ask=ask, clients=iter(["c1"]))
+    with pytest.raises(raised):
+        asyncio.run(Client(hub, "n1").write("r12", 1))
+
+
+@pytest.mark.parametrize(
+    ("topology", "neighbours"),
+    [("grid", "bd ace b ae bd"), ("line", "b ac bd ce d"), ("tree2", "bc ade a b b")],
+)
+def test_topologies_are_maelstroms(topology: str, neighbours: str) -> None:
+    found = Settings.of({"topology": topology}).neighbours("abcde")
+    assert " ".join(map("".join, found.values())) == neighbours
+
+
+def test_a_wrong_setting_is_told_with_the_right_ones() -> None:
+    with pytest.raises(ValueError, match="topology=ring: must be one of grid, line"):
+        Settings.of({"topology": "ring"})
+    with pytest.raises(ValueError, match="convergence=0: must be a number of seconds"):
+        Settings.of({"convergence": "0"})
+
+
+def test_the_journal_puts_the_clocks_of_nodes_on_one_time_line() -> None:
+    journal, one, other = Journal(), Clock(), Clock()
+    journal.delivered("a", other.read(502.0, now=2.0))
+    journal.sent("a", one.read(101.0, now=2.5), "n1", "n2", "its report was slow")
+    journal.sent("b", one.read(103.0, now=3.0), "n1", "n2", "lost")
+    assert [(step["at"], step["arrived"]) for step in journal.steps()] == [(1.0, 2.0), (3.0, None)]
+
+
+@real
 @pytest.mark.nightly
 @pytest.mark.parametrize("workload", ["set", "ids", "echo"])
 def test_a_node_that_tells_them_again_keeps_every_promise(tmp_path: Path, workload: str) -> None:
-    results = run(tmp_path, f"{NODE} --again", f"--workload={workload}", "--nemesis=partition,pause")
+    results = run(tmp_path, "./node.py --again", f"--workload={workload}", "--nemesis=partition,pause")
     assert results.outcome == "valid", results
 
 
@@ -63,7 +183,8 @@ def test_a_sequential_store_goes_only_forward_and_may_be_behind() -> None:
     assert ask("lin-kv", "n1", "read")["code"] == 20
     assert ask("lin-kv", "n1", "cas", to=1, create_if_not_exists=True, **{"from": 0})["type"] == "cas_ok"
     assert ask("lin-kv", "n2", "read")["value"] == 1
-    assert ask("lww-kv", "n2", "read")["code"] == 10
+    assert ask("lin-tso", "n2", "read")["code"] == 10
+    assert ask("lin-kv", "n2", "write")["code"] == 12
 
 
 def test_an_answer_that_says_something_else_is_refused() -> None:

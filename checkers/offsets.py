@@ -1,0 +1,195 @@
+"""Append-only logs whose messages have offsets, as Kafka's partitions.
+
+Verifies
+    for each key, from `send` (a unique message; result [offset, message]), `poll` and `drain` (result
+    {"from": offset, "records": [[offset, message], ...]}) and `resume` (result: the committed offset):
+    an offset has one message, and a message has one offset; a polled message was sent; offsets grow within a
+    poll, and from one send of a client to its next; a poll skips no message; the committed offset is not
+    beyond all polled messages; and some drain finds each message that was acknowledged before it.
+Does not verify
+    that offsets are dense, that a poll is fresh, or that a commit is kept: a message may come again.
+    The verdict is unknown if an acknowledged message was neither polled nor looked for by a drain.
+Crashed operations
+    A crashed send may have happened. Its message counts from the first poll that shows it.
+Algorithm and source
+    The version orders of Jepsen's `jepsen.tests.kafka`, without its transactions.
+Complexity
+    O(n log n) for n records in all operations.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from itertools import pairwise
+from typing import Any, NamedTuple
+
+from splitbrain.checkers._values import hashable, original
+from splitbrain.checkers._words import value_text
+from splitbrain.harness.history import History, Op
+from splitbrain.harness.verdict import Evidence, Validity, Verdict
+
+
+class Offsets:
+    """The checker. Its evidence is the first anomaly of each kind."""
+
+    name = "offsets"
+
+    def check(self, history: History) -> Verdict:
+        pairs: defaultdict[Any, list[tuple[Op, Op | None]]] = defaultdict(list)
+        for begun, ended in history.pairs():
+            pairs[begun.key].append((begun, ended))
+        logs = [_Log(of_key) for of_key in pairs.values()]
+        anomalies = sorted((one for log in logs for one in log.anomalies()), key=lambda one: one.last)
+        counts = Counter(one.kind for one in anomalies)
+        evidence = [next(one for one in anomalies if one.kind == kind).evidence() for kind in counts]
+        sent, unread = sum(len(log.sends) for log in logs), sum(log.unread() for log in logs)
+        valid: Validity = "unknown"
+        if evidence:
+            valid, summary = "invalid", evidence[0].summary
+        elif not sent:
+            summary = "There is nothing to judge: no send was acknowledged."
+        elif unread:
+            summary = f"{unread} of {sent} messages were not polled, and no client read their log to its end."
+        else:
+            valid, summary = (
+                "valid",
+                f"All {sent} messages were polled at their offsets, and none was skipped.",
+            )
+        details = {"acknowledged": sent, **counts}
+        return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
+
+
+class _Done(NamedTuple):
+    """An operation that succeeded."""
+
+    begun: Op
+    ended: Op
+
+    def __str__(self) -> str:
+        node = f" on {self.begun.node}" if self.begun.node else ""
+        return f"the {self.begun.f} of process {self.begun.process}{node} at {self.ended.time / 1e9:.3f} s"
+
+    def records(self) -> list[_Record]:
+        value = self.ended.value
+        shown = [value] if self.begun.f == "send" else value["records"]
+        return [_Record(offset, hashable(message), self) for offset, message in shown]
+
+
+class _Record(NamedTuple):
+    offset: int
+    message: Any
+    witness: _Done
+
+    def __str__(self) -> str:
+        return f"{self.witness} has message {value_text(original(self.message))} at offset {self.offset}"
+
+
+class _Anomaly(NamedTuple):
+    kind: str
+    text: str
+    operations: tuple[_Done, ...]
+
+    @property
+    def last(self) -> int:
+        return max(one.ended.index for one in self.operations)
+
+    def evidence(self) -> Evidence:
+        key = self.operations[0].begun.key
+        return Evidence(
+            summary=f"{self.kind.capitalize()} in log {key}: {self.text}.",
+            operations=sorted({event.index for one in self.operations for event in one}),
+            key=key,
+            details={"kind": self.kind},
+        )
+
+
+def _conflict(kind: str, one: _Record, other: _Record) -> _Anomaly:
+    return _Anomaly(kind, f"{one}, but {other}", (one.witness, other.witness))
+
+
+class _Log:
+    """The operations on one key."""
+
+    def __init__(self, pairs: list[tuple[Op, Op | None]]) -> None:
+        done = [_Done(begun, ended) for begun, ended in pairs if ended is not None and ended.type == "ok"]
+        self.done = sorted(done, key=lambda one: one.ended.index)
+        self.offered = {
+            hashable(begun.value): begun.index
+            for begun, ended in pairs
+            if begun.f == "send" and (ended is None or ended.type != "fail")
+        }
+        self.sends = [one.records()[0] for one in self.done if one.begun.f == "send"]
+        self.polls = [(one, one.records()) for one in self.done if one.begun.f in ("poll", "drain")]
+        self.polled = [record for _, records in self.polls for record in records]
+        self.at = {record.offset: record for record in reversed(self.sends + self.polled)}
+
+    def anomalies(self) -> Iterator[_Anomaly]:
+        for find in (self._identities, self._orders, self._skips, self._commits, self._losses):
+            yield from find()
+
+    def unread(self) -> int:
+        return len({one.message for one in self.sends} - {one.message for one in self.polled})
+
+    def _identities(self) -> Iterator[_Anomaly]:
+        first: dict[Any, _Record] = {}
+        seen: set[tuple[int, Any]] = set()
+        for record in self.sends + self.polled:
+            ended = record.witness.ended.index
+            if self.offered.get(record.message, ended) >= ended:
+                text = f"{record}, which no client had sent, or whose send failed"
+                yield _Anomaly("unexpected message", text, (record.witness,))
+            if record[:2] in seen:
+                continue
+            seen.add(record[:2])
+            if (other := self.at[record.offset]).message != record.message:
+                yield _conflict("inconsistent offset", other, record)
+            if (other := first.setdefault(record.message, record)).offset != record.offset:
+                yield _conflict("duplicate", other, record)
+
+    def _orders(self) -> Iterator[_Anomaly]:
+        last: dict[int | str, _Record] = {}
+        for send in self.sends:
+            process = send.witness.begun.process
+            if process in last and send.offset < last[process].offset:
+                yield _conflict("nonmonotonic send", last[process], send)
+            last[process] = send
+        for poll, records in self.polls:
+            start, offsets = poll.ended.value["from"], [record.offset for record in records]
+            if any(later <= earlier for earlier, later in pairwise([start - 1, *offsets])):
+                text = f"{poll} asked from offset {start}, and got the offsets {value_text(offsets)}"
+                yield _Anomaly("nonmonotonic poll", text, (poll,))
+
+    def _skips(self) -> Iterator[_Anomaly]:
+        known = sorted(self.at)
+        for poll, records in self.polls:
+            start, shown = poll.ended.value["from"], {record.offset for record in records}
+            end = max(shown, default=-1)
+            for place in range(bisect_left(known, start), bisect_right(known, end)):
+                if known[place] not in shown:
+                    missed = self.at[known[place]]
+                    text = f"{missed}, but {poll} went from offset {start} to {end} without it"
+                    yield _Anomaly("skipped message", text, (missed.witness, poll))
+                    break
+
+    def _commits(self) -> Iterator[_Anomaly]:
+        known, polled = sorted(self.at), -1
+        for one in self.done:
+            if one.begun.f == "poll":
+                polled = max([polled, *(record.offset for record in one.records())])
+            elif one.begun.f == "resume" and one.ended.value is not None:
+                place = bisect_right(known, polled)
+                if place < len(known) and known[place] < one.ended.value:
+                    missed = self.at[known[place]]
+                    text = f"{missed}; no client had polled it, but {one} went on at offset {one.ended.value}"
+                    yield _Anomaly("early commit", text, (missed.witness, one))
+
+    def _losses(self) -> Iterator[_Anomaly]:
+        drains = [poll for poll, _ in self.polls if poll.begun.f == "drain"]
+        last = max(drains, key=lambda drain: drain.begun.index, default=None)
+        found = {record.message for record in self.polled if record.witness.begun.f == "drain"}
+        for send in self.sends:
+            if last is not None and send.witness.ended.index < last.begun.index and send.message not in found:
+                text = f"{send}, but {last} read the whole log without it, and so did all other clients"
+                yield _Anomaly("lost message", text, (send.witness, last))

@@ -1,0 +1,49 @@
+"""Total availability: a node that runs serves its clients, whatever happens to the network.
+
+Verifies
+    that every operation succeeded, as long as all faults were faults of links.
+Does not verify
+    operations that end after any other fault has begun: a killed or paused node owes no answer, and nobody
+    says when it does again. A compare-and-set may fail.
+Algorithm and source
+    Counting, as Maelstrom's `--availability total`; P. Bailis et al., "Highly Available Transactions", 2013.
+Complexity
+    O(operations).
+"""
+
+from __future__ import annotations
+
+import numpy as np
+
+from splitbrain.checkers import _words
+from splitbrain.harness.history import FAIL, OK, History
+from splitbrain.harness.verdict import Evidence, Verdict
+
+_OF_LINKS = ("start-partition", "start-network")
+
+
+class TotalAvailability:
+    """The checker."""
+
+    name = "total-availability"
+
+    def check(self, history: History) -> Verdict:
+        operations = history.operations
+        others = [op for op, _ in history.nemesis if op.f.startswith("start-") and op.f not in _OF_LINKS]
+        end = others[0].index if others else len(history)
+        scope = f" before the first {others[0].f.removeprefix('start-')}" if others else ""
+        judged = (operations.complete >= 0) & (operations.complete < end)
+        is_cas = np.array([f == "cas" for f in history.fs], np.bool_)[operations.f]
+        served = (operations.outcome == OK) | (is_cas & (operations.outcome == FAIL))
+        unserved, count = np.flatnonzero(judged & ~served).tolist(), int(judged.sum())
+        if not count:
+            return Verdict(checker=self.name, valid="unknown", summary=f"No operation ended{scope}.")
+        if not unserved:
+            summary = f"All {count} operations{scope} were served."
+            return Verdict(checker=self.name, valid="valid", summary=summary)
+        first = Evidence(
+            summary=f"{_words.describe(history, unserved[0])}.",
+            operations=_words.events(history, unserved[:1]),
+        )
+        summary = f"{len(unserved)} of {count} operations{scope} were not served: {first.summary}"
+        return Verdict(checker=self.name, valid="invalid", summary=summary, evidence=[first])

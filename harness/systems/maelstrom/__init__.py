@@ -1,0 +1,111 @@
+"""Programs that speak Maelstrom's protocol, in any language: docs/challenges.md.
+
+    splitbrain test --system=maelstrom --agent=./broadcast.py --workload=set --nemesis=partition
+
+Each node runs the program below a `relay`, which is its network. The `hub` in the harness connects the
+relays with each `client` and with the `services`, and keeps a `journal` of all messages.
+"""
+
+from __future__ import annotations
+
+import inspect
+import json
+import os
+import shutil
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from splitbrain.harness.systems import Options, Promise, System, await_nodes
+from splitbrain.harness.systems.maelstrom import relay
+from splitbrain.harness.systems.maelstrom.client import Client
+from splitbrain.harness.systems.maelstrom.hub import Hub
+from splitbrain.harness.systems.maelstrom.settings import Settings
+from splitbrain.harness.worlds import Cluster
+
+SOURCE = "https://github.com/jepsen-io/maelstrom/blob/main/doc/workloads.md"
+INIT_SECONDS = 15.0
+
+
+class Maelstrom(System):
+    """One program a node. Implements `protocol.Transparent`."""
+
+    name = "maelstrom"
+    settings = Settings.__struct_fields__
+
+    def __init__(self) -> None:
+        self._hub: Hub | None = None
+
+    def promises(self, options: Options) -> Mapping[str, Promise]:
+        try:
+            settings = Settings.of(options.extra)
+        except ValueError:  # `missing` tells
+            settings = Settings()
+        lag = settings.convergence
+        at_last = f"{lag:g} s after the last write and fault"
+        transactions = Promise(f"Transactions are {settings.model}", model=settings.model)
+        promises = {
+            "echo": Promise("Every reply has the text of its request"),
+            "ids": Promise("Every id is unique"),
+            "set": Promise(f"Every node has every element {at_last}", "", "consistent-prefix", lag),
+            "counter": Promise(f"Every node has the sum {at_last}", staleness=lag),
+            "kafka": Promise(f"Polls skip no message, and find all messages {at_last}", staleness=lag),
+            "register": Promise("Reads, writes and compare-and-sets are linearizable"),
+            "append": transactions,
+            "wr": transactions,
+        }
+        total = settings.availability == "total"
+        return {name: replace(one, source=SOURCE, totally_available=total) for name, one in promises.items()}
+
+    def missing(self, options: Options) -> str | None:
+        if not options.agent:
+            return "name the program to test: --agent=./node.py"
+        try:
+            Settings.of(options.extra)
+        except ValueError as error:
+            return str(error)
+        program = options.agent[0]
+        if shutil.which(program) is not None:
+            return None
+        if not os.path.isfile(program):
+            return f"--agent: there is no program {program!r}"
+        if not os.access(program, os.X_OK):
+            return f"--agent: {program} is not executable: chmod +x {program}"
+        return f"--agent: {program} is not on the PATH: say ./{program}"
+
+    async def install(self, cluster: Cluster, options: Options, node: str) -> None:
+        await cluster.write(node, "relay.py", inspect.getsource(relay).encode())
+
+    async def start(self, cluster: Cluster, options: Options, node: str) -> None:
+        hub, home = self._hub_of(cluster, options), cluster.home(node)
+        addresses = {name: cluster.address(one) for one, name in hub.names.items()}
+        settings = json.dumps({"node": hub.names[node], "addresses": addresses})
+        command = [*cluster.python(node), "-S", f"{home}/relay.py", settings, *_absolute(options.agent or [])]
+        await cluster.start(node, command, {"DATA_DIR": f"{home}/data"})
+        hub.started(node)
+
+    async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
+        async def not_ready(node: str) -> str:
+            self._hub_of(cluster, options).check_ready(node)
+            return ""
+
+        await await_nodes(cluster, min(timeout, INIT_SECONDS + len(cluster.nodes)), not_ready)
+
+    async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
+        return Client(self._hub_of(cluster, options), node)
+
+    def recovery_bound(self, options: Options) -> float:
+        return 10.0
+
+    def steps(self) -> Sequence[Mapping[str, Any]]:
+        return () if self._hub is None else self._hub.journal.steps()
+
+    def _hub_of(self, cluster: Cluster, options: Options) -> Hub:
+        if self._hub is None or self._hub.cluster is not cluster:
+            self._hub = Hub(cluster, Settings.of(options.extra))
+        return self._hub
+
+
+def _absolute(command: Sequence[str]) -> list[str]:
+    """A node has a working directory of its own, and the user named files from another: `ruby node.rb`."""
+    return [os.path.abspath(word) if os.path.isfile(word) else word for word in command]

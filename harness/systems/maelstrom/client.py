@@ -1,0 +1,140 @@
+"""The operations of workloads, as Maelstrom's requests (its doc/workloads.md and doc/protocol.md)."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import msgspec
+
+from splitbrain.harness.history import UNSUPPORTED
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.maelstrom.hub import Hub
+from splitbrain.harness.systems.maelstrom.relay import excerpt
+from splitbrain.harness.systems.maelstrom.services import Code
+
+_UNNUMBERED = 1_000_000
+
+
+class Client:
+    """One client of one node."""
+
+    def __init__(self, hub: Hub, node: str) -> None:
+        self._hub, self._node, self._name = hub, node, next(hub.clients)
+
+    async def _ask(self, type_: str, returns: tuple[str, Any] | None = None, /, **fields: Any) -> Any:
+        """One request. `returns`: name and type of the reply's field that is the result.
+
+        Raises Refused and Indeterminate by the code of an error, and SetupError for a malformed reply.
+        """
+        reply = await self._hub.ask(self._name, self._node, {"type": type_, **fields})
+        if reply.get("type") == "error":
+            code = reply.get("code")
+            text = f"error {code}: {reply.get('text', '')}"
+            raise _Definite(text, Code(code)) if code in list(Code) else Indeterminate(text)
+        if reply.get("type") != f"{type_}_ok":
+            mistake = f"its type must be {type_}_ok or error"
+        elif returns is None:
+            return None
+        else:
+            name, kind = returns
+            try:
+                return msgspec.convert(reply[name], kind)
+            except KeyError:
+                mistake = f"the field `{name}` is missing"
+            except msgspec.ValidationError as error:
+                mistake = f"the field `{name}` is wrong: {error}"
+        raise self._hub.reject(f"{self._node} answered `{type_}` with `{excerpt(reply)}`: {mistake}")
+
+    async def echo(self, text: str) -> Any:
+        return await self._ask("echo", ("echo", Any), echo=text)
+
+    async def generate(self, name: str) -> Any:
+        return await self._ask("generate", ("id", Any))
+
+    # --- Sets and registers
+
+    async def write(self, key: str, value: Any) -> None:
+        if not key.startswith("set/"):
+            await self._ask("write", key=_number(key), value=value)
+        elif self._hub.settings.set == "g-set":
+            await self._ask("add", element=value)
+        else:
+            await self._ask("broadcast", message=value)
+
+    async def scan(self, prefix: str) -> dict[str, Any]:
+        broadcast = self._hub.settings.set == "broadcast"
+        if broadcast:  # a run begins with a read of every node
+            await self._hub.introduce(self._node)
+        # An empty slice of Go's is null.
+        elements = await self._ask("read", ("messages" if broadcast else "value", list[int] | None))
+        return {f"{prefix}{one}": one for one in elements or ()}
+
+    async def read(self, key: str) -> Any:
+        try:
+            return await self._ask("read", ("value", Any), key=_number(key))
+        except _Definite as error:
+            if error.code == Code.KEY_DOES_NOT_EXIST:
+                return None
+            raise
+
+    async def cas(self, key: str, old: Any, new: Any) -> bool:
+        if old is None:
+            raise Refused("not sent: Maelstrom's cas needs a key that exists")
+        try:
+            await self._ask("cas", key=_number(key), **{"from": old, "to": new})
+        except _Definite as error:
+            if error.code == Code.NOT_SUPPORTED:
+                raise Refused(UNSUPPORTED) from error
+            if error.code in (Code.KEY_DOES_NOT_EXIST, Code.PRECONDITION_FAILED):
+                return False
+            raise
+        return True
+
+    # --- Counters and transactions
+
+    async def add(self, key: str, amount: int) -> None:
+        await self._ask("add", delta=amount)
+
+    async def count(self, key: str) -> Any:
+        return await self._ask("read", ("value", int))
+
+    async def perform(self, micros: list[list[Any]]) -> list[list[Any]]:
+        asked = [(f, _number(key), value) for f, key, value in micros]
+        done = await self._ask("txn", ("txn", list[tuple[str, int, Any]]), txn=asked)
+        if [one[:2] for one in done] != [one[:2] for one in asked]:
+            raise self._hub.reject(
+                f"{self._node} answered the transaction {asked} with other operations: {done}"
+            )
+        return [[f, key, one[2]] for (f, key, _), one in zip(micros, done, strict=True)]
+
+    # --- Logs
+
+    async def send(self, key: str, message: Any) -> Any:
+        return await self._ask("send", ("offset", int), key=key, msg=message)
+
+    async def poll(self, key: str, offset: int) -> list[tuple[int, Any]]:
+        logs = dict[str, list[tuple[int, Any]] | None] | None
+        return (await self._ask("poll", ("msgs", logs), offsets={key: offset}) or {}).get(key) or []
+
+    async def commit_offset(self, key: str, offset: int) -> None:
+        await self._ask("commit_offsets", offsets={key: offset})
+
+    async def committed_offset(self, key: str) -> Any:
+        offsets = await self._ask("list_committed_offsets", ("offsets", dict[str, int] | None), keys=[key])
+        return (offsets or {}).get(key)
+
+    async def close(self) -> None:
+        """The connection belongs to the hub."""
+
+
+class _Definite(Refused):
+    def __init__(self, text: str, code: Code) -> None:
+        super().__init__(text)
+        self.code = code
+
+
+def _number(key: str) -> int:
+    """Maelstrom's keys are integers, and typed programs rely on it: "r7" is 7. Only probes have no number."""
+    digits = re.search(r"\d+$", key)
+    return int(digits[0]) if digits else _UNNUMBERED

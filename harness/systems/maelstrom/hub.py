@@ -1,0 +1,193 @@
+"""The harness's end of a Maelstrom network: it initializes nodes, and carries the messages of clients and
+services. No fault touches these messages."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import json
+import re
+from contextlib import closing, suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+import msgspec
+
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.maelstrom import relay
+from splitbrain.harness.systems.maelstrom.journal import Clock, Journal, Moment, Report
+from splitbrain.harness.systems.maelstrom.services import SERVICES, Services
+from splitbrain.harness.systems.maelstrom.settings import Settings
+from splitbrain.harness.worlds import Cluster, InjectionError, SetupError
+
+Body = dict[str, Any]
+
+_HUB = "c0"
+"""The sender of `init` and `topology`."""
+_CLIENT = re.compile(r"c\d+")
+_RETRY_SECONDS = 0.02
+
+
+@dataclass
+class _Process:
+    """One life of a node's program."""
+
+    writer: asyncio.StreamWriter | None = None
+    ready: bool = False
+    has_topology: bool = False
+    clock: Clock = field(default_factory=Clock)
+
+
+class Hub:
+    """Belongs to one run."""
+
+    def __init__(self, cluster: Cluster, settings: Settings) -> None:
+        self.cluster, self.settings = cluster, settings
+        self.names = settings.names(cluster.nodes)
+        self.journal = Journal()
+        self.clients = (f"c{number}" for number in itertools.count(1))
+        self._nodes = {name: node for node, name in self.names.items()}
+        self._services = Services()
+        self._clock = Clock(0.0)
+        self._ids = itertools.count(1)
+        self._processes = {node: _Process() for node in cluster.nodes}
+        self._attending: dict[str, asyncio.Task[None]] = {}
+        self._all_listen = asyncio.Event()
+        self._broadcasting = False
+        self._mistake = ""
+        """The first violation of the protocol by any program. Every request from then on reports it."""
+        self._requests: dict[tuple[str, int], tuple[str, asyncio.Future[Body]]] = {}
+        """By client and msg_id: the node that was asked, and the reply."""
+
+    def started(self, node: str) -> None:
+        """The node has a new process."""
+        if node in self._attending:
+            self._attending[node].cancel()
+        self._processes[node] = process = _Process()
+        self._attending[node] = asyncio.create_task(self._attend(node, process))
+
+    def check_ready(self, node: str) -> None:
+        """Raises Refused if the node takes no requests, and SetupError if a program broke the protocol."""
+        if self._mistake:
+            raise SetupError(self._mistake)
+        if self._processes[node].writer is None:
+            raise Refused(f"{node} does not run")
+        if not self._processes[node].ready:
+            raise Refused(f"{node} has not answered `init`: does the program flush its output?")
+
+    async def ask(self, client: str, node: str, body: Body) -> Body:
+        """The body of the reply, from any node. Raises Indeterminate, and as `check_ready` does."""
+        self.check_ready(node)
+        return await self._request(client, node, body)
+
+    async def introduce(self, node: str) -> None:
+        """Send `topology`, once in the life of a process. Later processes get it right after `init`."""
+        self._broadcasting = True
+        process = self._processes[node]
+        if not process.has_topology:
+            topology = self.settings.neighbours(list(self._nodes))
+            await self._request(_HUB, node, {"type": "topology", "topology": topology})
+            process.has_topology = True
+
+    # --- A process's life
+
+    async def _attend(self, node: str, process: _Process) -> None:
+        try:
+            while self.cluster.running(node):
+                with suppress(OSError):  # the relay does not listen yet, or has ended
+                    await self._converse(node, process, *await _connect(self.cluster, node))
+                await asyncio.sleep(_RETRY_SECONDS)
+        except InjectionError:
+            pass  # the cluster is closed
+
+    async def _converse(
+        self, node: str, process: _Process, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        process.writer = writer
+        if all(one.writer is not None for one in self._processes.values()):
+            self._all_listen.set()
+        initializing = asyncio.create_task(self._initialize(node, process, writer))
+        try:
+            with closing(writer):
+                while (line := await reader.readline()).endswith(b"\n"):
+                    self._hear(node, process, msgspec.convert(json.loads(line), Report))
+        finally:
+            process.writer = None
+            initializing.cancel()
+            for asked, reply in self._requests.values():
+                if asked == node and not reply.done():
+                    reply.set_exception(Indeterminate(f"{node} ended"))
+
+    async def _initialize(self, node: str, process: _Process, writer: asyncio.StreamWriter) -> None:
+        await self._all_listen.wait()  # a program may greet its peers at once
+        with suppress(Refused, Indeterminate, SetupError):  # `check_ready` tells
+            if not process.ready:
+                init = {"type": "init", "node_id": self.names[node], "node_ids": list(self._nodes)}
+                await self._request(_HUB, node, init)
+            if self._broadcasting:
+                await self.introduce(node)
+            writer.write(b"\n")
+            process.ready = True
+
+    # --- Messages
+
+    async def _request(self, client: str, node: str, body: Body) -> Body:
+        if self._processes[node].writer is None:
+            raise Refused(f"{node} does not run")
+        msg_id = next(self._ids)
+        reply: asyncio.Future[Body] = asyncio.get_running_loop().create_future()
+        self._requests[client, msg_id] = node, reply
+        try:
+            self._send(client, node, {**body, "msg_id": msg_id})
+            return await reply
+        finally:
+            del self._requests[client, msg_id]
+
+    def _send(self, sender: str, node: str, body: Body) -> None:
+        id_ = next(self._ids)
+        self.journal.sent(str(id_), self._now(), sender, node, relay.excerpt(body))
+        message = {"id": id_, "src": sender, "dest": self.names[node], "body": body}
+        if (writer := self._processes[node].writer) is not None:
+            writer.write(f"{id_} {json.dumps(message)}\n".encode())
+
+    def _hear(self, node: str, process: _Process, report: Report) -> None:
+        now = self._now()
+        moment = process.clock.read(report.at, now[1])
+        if report.to is None:
+            self.journal.delivered(report.id, moment)
+            return
+        self.journal.sent(report.id, moment, node, self._nodes.get(report.to, report.to), report.says)
+        if report.body is None:
+            return
+        self.journal.delivered(report.id, now)
+        if report.to in SERVICES:
+            self._send(report.to, node, self._services.answer(report.to, node, report.body))
+        elif not _CLIENT.fullmatch(report.to):
+            known = ", ".join([*self._nodes, *SERVICES])
+            remedy = "add --setting=first=n0" if report.to == "n0" else f"there are {known}, and clients"
+            self.reject(f"{node} sent `{report.says}` to {report.to!r}, which does not exist: {remedy}")
+        elif not isinstance(msg_id := report.body.get("in_reply_to"), int):
+            self.reject(
+                f"{node} replied `{report.says}` without `in_reply_to`: set it to the request's msg_id"
+            )
+        elif (request := self._requests.get((report.to, msg_id))) and not request[1].done():
+            request[1].set_result(report.body)
+
+    def reject(self, mistake: str) -> SetupError:
+        """A program broke the protocol. Only the first mistake is told: it would come a thousand times."""
+        self._mistake = self._mistake or mistake
+        for _, reply in self._requests.values():
+            if not reply.done():
+                reply.set_exception(SetupError(self._mistake))
+        return SetupError(self._mistake)
+
+    def _now(self) -> Moment:
+        return self._clock, asyncio.get_running_loop().time()
+
+
+async def _connect(cluster: Cluster, node: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """As `asyncio.open_connection`, to the node's relay. Raises OSError."""
+    reader = asyncio.StreamReader(limit=relay.LINE_MAX)
+    protocol = asyncio.StreamReaderProtocol(reader)
+    transport, _ = await cluster.connect(lambda: protocol, node, relay.HUB_PORT)
+    return reader, asyncio.StreamWriter(transport, protocol, reader, asyncio.get_running_loop())

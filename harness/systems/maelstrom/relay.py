@@ -1,0 +1,184 @@
+"""The network of one Maelstrom program. It runs on the node, and needs only Python's standard library.
+
+    python relay.py '{"node": "n1", "addresses": {"n1": "10.0.0.1", ...}}' PROGRAM...
+
+The program reads messages from its standard input and writes messages to its standard output, one line of
+JSON each. Outside the program every message has an id: `ID SPACE JSON`.
+
+- A message to another node is a datagram, so faults can lose, delay, duplicate and reorder it. A large
+  message has a short TCP connection of its own.
+- The hub (`hub.py`) connects once. It sends the messages of clients and services, and an empty line when the
+  program is initialized. Messages of other nodes wait for that line.
+- The relay reports to the hub every message that the program writes or gets (`journal.Report`).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import json
+import os
+import signal
+import socket
+import struct
+import sys
+import time
+from collections import deque
+from contextlib import closing, suppress
+from typing import Any
+
+HUB_PORT, PEER_PORT = 7000, 7001
+LINE_MAX = 1 << 26
+DATAGRAM_MAX = 16_000
+CONNECT_SECONDS = 0.9
+"""Less than TCP waits before it tries again: a cut loses a large message, as it loses a datagram."""
+EXCERPT_MAX = 300
+_EARLY_MAX = 10_000
+_BUFFER_BYTES = 1 << 24
+_SO_RXQ_OVFL = 40
+
+
+def excerpt(body: dict[str, Any]) -> str:
+    """A message's body for people: `write key=1 value=7 #12`, `write_ok re #12`."""
+    fields = " ".join(
+        f"{name}={json.dumps(value, separators=(',', ':'))}"
+        for name, value in body.items()
+        if name not in ("type", "msg_id", "in_reply_to")
+    )
+    parts = [str(body.get("type")), fields if len(fields) <= EXCERPT_MAX else f"{fields[:EXCERPT_MAX]}…"]
+    if body.get("in_reply_to") is not None:
+        parts.append(f"re #{body['in_reply_to']}")
+    elif body.get("msg_id") is not None:
+        parts.append(f"#{body['msg_id']}")
+    return " ".join(filter(None, parts))
+
+
+class Relay:
+    """Carries the messages of one process of the program."""
+
+    def __init__(self, node: str, addresses: dict[str, str], program: asyncio.subprocess.Process) -> None:
+        self._node, self._addresses, self._program = node, addresses, program
+        life = os.urandom(4).hex()
+        self._ids = (f"{life}.{number}" for number in itertools.count())
+        self._early: deque[bytes] | None = deque(maxlen=_EARLY_MAX)
+        """Messages of other nodes, until the program is initialized."""
+        self._hub: asyncio.StreamWriter | None = None
+        self._sending: set[asyncio.Task[None]] = set()
+        self._overflowed = 0
+        self._socket = socket.socket(type=socket.SOCK_DGRAM)
+        self._socket.setblocking(False)
+        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _BUFFER_BYTES)
+        self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
+        self._socket.setsockopt(socket.SOL_SOCKET, _SO_RXQ_OVFL, 1)
+        self._socket.bind((addresses[node], PEER_PORT))
+
+    async def run(self) -> None:
+        """Returns when the program closes its output."""
+        asyncio.get_running_loop().add_reader(self._socket, self._read_datagrams)
+        peers = await asyncio.start_server(self._read_large, self._addresses[self._node], PEER_PORT)
+        hub = await asyncio.start_server(self._serve_hub, "0.0.0.0", HUB_PORT, limit=LINE_MAX)
+        assert self._program.stdout is not None
+        with closing(peers), closing(hub):
+            async for line in self._program.stdout:
+                self._route(line)
+                self._read_datagrams()  # a burst of output must not let the socket's buffer overflow
+
+    # --- From the program
+
+    def _route(self, line: bytes) -> None:
+        try:
+            message = json.loads(line)
+            to, body = str(message["dest"]), {**message["body"]}
+        except (ValueError, KeyError, TypeError):
+            _warn(f"ignored a line that is no message with dest and body; log to stderr: {line[:500]!r}")
+            return
+        id_ = next(self._ids)
+        self._report(id=id_, to=to, says=excerpt(body), body=None if to in self._addresses else body)
+        if to not in self._addresses:
+            return
+        data = b"%s %s\n" % (id_.encode(), line.rstrip())
+        if len(data) > DATAGRAM_MAX:
+            task = asyncio.create_task(self._send_large(to, data))
+            self._sending.add(task)
+            task.add_done_callback(self._sending.discard)
+            return
+        try:
+            self._socket.sendto(data, (self._addresses[to], PEER_PORT))
+        except OSError as error:
+            _warn(f"lost a message to {to}: {error}")
+
+    async def _send_large(self, to: str, data: bytes) -> None:
+        try:
+            connecting = asyncio.open_connection(self._addresses[to], PEER_PORT)
+            _, writer = await asyncio.wait_for(connecting, CONNECT_SECONDS)
+        except OSError as error:
+            _warn(f"lost a message to {to}: {str(error) or 'no connection'}")
+        else:
+            writer.write(data)
+            writer.close()
+
+    def _report(self, **fields: Any) -> None:
+        if self._hub is not None:
+            self._hub.write(json.dumps({"at": time.monotonic(), **fields}).encode() + b"\n")
+
+    # --- To the program
+
+    def _read_datagrams(self) -> None:
+        with suppress(BlockingIOError):
+            while True:
+                data, ancillary, _, _ = self._socket.recvmsg(DATAGRAM_MAX, socket.CMSG_SPACE(4))
+                dropped = struct.unpack("I", ancillary[0][2])[0] if ancillary else 0
+                if dropped > self._overflowed:
+                    _warn(f"the kernel dropped {dropped - self._overflowed} messages: too many, or damaged")
+                    self._overflowed = dropped
+                self._receive(data)
+
+    async def _read_large(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(OSError):
+            data = await reader.read()
+            if data.endswith(b"\n"):  # else its sender died in the middle
+                self._receive(data)
+
+    def _receive(self, data: bytes) -> None:
+        if self._early is None:
+            self._deliver(data)
+        else:
+            self._early.append(data)
+
+    async def _serve_hub(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(OSError, asyncio.CancelledError):
+            async for line in reader:
+                self._hub = writer  # not before: the nemesis `descriptors` connects, too, and says nothing
+                if line.strip():
+                    self._deliver(line)
+                    continue
+                early, self._early = self._early, None
+                for data in early or ():
+                    self._deliver(data)
+
+    def _deliver(self, data: bytes) -> None:
+        id_, _, line = data.partition(b" ")
+        assert self._program.stdin is not None
+        if not self._program.stdin.is_closing():
+            self._report(id=id_.decode())
+            self._program.stdin.write(line)
+
+
+def _warn(text: str) -> None:
+    sys.stderr.write(f"[WARN] splitbrain: {text}\n")
+
+
+async def _main(settings: dict[str, Any], command: list[str]) -> int:
+    pipe = asyncio.subprocess.PIPE
+    try:
+        program = await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe, limit=LINE_MAX)
+    except OSError as error:
+        _warn(f"cannot run {command[0]}: {error.strerror}. A script's first line names its interpreter: #!")
+        return 1
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, program.terminate)
+    await Relay(settings["node"], settings["addresses"], program).run()
+    return await program.wait()
+
+
+if __name__ == "__main__":
+    sys.exit(asyncio.run(_main(json.loads(sys.argv[1]), sys.argv[2:])))

@@ -1,0 +1,62 @@
+"""The options of Maelstrom's command line that are settings here: `--setting=NAME=VALUE`."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from itertools import combinations
+from typing import Annotated, Literal, get_args
+
+import msgspec
+
+
+class Settings(msgspec.Struct, frozen=True):
+    set: Literal["broadcast", "g-set"] = "broadcast"
+    """The Maelstrom workload whose messages `--workload=set` sends."""
+    topology: Literal["grid", "line", "total", "tree2", "tree3", "tree4"] = "grid"
+    model: str = "strict-serializable"
+    """The consistency model of transactions."""
+    availability: Literal["any", "total"] = "any"
+    convergence: Annotated[float, msgspec.Meta(gt=0, le=20)] = 10.0
+    """Seconds between the last write and the final reads."""
+    first: Literal["n0", "n1"] = "n1"
+    """Maelstrom counts nodes from n0. For programs that rely on it, the last node takes that name."""
+
+    @classmethod
+    def of(cls, given: Mapping[str, str] | None) -> Settings:
+        """Raises ValueError."""
+        given = given or {}
+        for field in msgspec.structs.fields(cls):
+            try:
+                msgspec.convert(given.get(field.name, field.default), field.type, strict=False)
+            except msgspec.ValidationError:
+                choices = [one for one in get_args(field.type) if isinstance(one, str)]
+                wanted = f"one of {', '.join(choices)}" if choices else "a number of seconds, up to 20"
+                raise ValueError(f"--setting={field.name}={given[field.name]}: must be {wanted}") from None
+        return msgspec.convert(given, cls, strict=False)
+
+    def names(self, nodes: Sequence[str]) -> dict[str, str]:
+        """Each node's name in messages, in the order of `node_ids`."""
+        if self.first == "n1":
+            return {node: node for node in nodes}
+        return {nodes[-1]: "n0"} | {node: node for node in nodes[:-1]}
+
+    def neighbours(self, names: Sequence[str]) -> dict[str, list[str]]:
+        """The body of a `topology` message."""
+        found: dict[str, list[str]] = {name: [] for name in names}
+        for low, high in combinations(range(len(names)), 2):
+            if self._linked(low, high, len(names)):
+                found[names[low]].append(names[high])
+                found[names[high]].append(names[low])
+        return found
+
+    def _linked(self, low: int, high: int, count: int) -> bool:
+        match self.topology:
+            case "total":
+                return True
+            case "line":
+                return high == low + 1
+            case "grid":
+                side = math.ceil(math.sqrt(count))
+                return high == low + side or (high == low + 1 and high % side != 0)
+        return low == (high - 1) // int(self.topology.removeprefix("tree"))

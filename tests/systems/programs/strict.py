@@ -1,0 +1,40 @@
+"""A Maelstrom node that relies on all that Maelstrom gives, or makes the mistake that its argument names."""
+
+import json
+import sys
+from typing import Any
+
+MISTAKE = sys.argv[1]
+me = ""
+nodes: list[str] = []
+greeted: set[str] = set()
+waiting: list[tuple[str, dict[str, Any]]] = []
+
+
+def send(to: str, **body: Any) -> None:
+    print(json.dumps({"src": me, "dest": to, "body": body}), flush=True)
+
+
+for line in sys.stdin:
+    message = json.loads(line)
+    sender, body = message["src"], message["body"]
+    reply = {"type": f"{body['type']}_ok", "in_reply_to": body.get("msg_id")}
+    match body["type"], MISTAKE:
+        case "init", _:
+            me, nodes = body["node_id"], body["node_ids"]
+            for node in ["n0"] * (MISTAKE == "n0") + nodes:  # once, at once, and too long for a datagram
+                send(node, type="hello", padding="x" * 300_000)
+            send(sender, **reply)
+        case "hello", _:
+            greeted.add(sender)
+        case "echo", "type":
+            send(sender, **reply | {"type": "echo"})
+        case "echo", "field":
+            send(sender, **reply)
+        case "echo", "in_reply_to":
+            send(sender, type="echo_ok", echo=body["echo"])
+        case "echo", _:
+            waiting.append((sender, reply | {"echo": body["echo"]}))
+    while waiting and greeted == set(nodes):
+        client, answer = waiting.pop()
+        send(client, **answer)

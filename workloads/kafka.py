@@ -1,0 +1,102 @@
+"""Append-only logs, as Kafka's partitions: producers send, consumers poll from an offset and commit it.
+
+Each client keeps its position in each log. Now and then it resumes from the committed offset, as a consumer
+does that takes over from another. At the end every client reads every log from its start.
+
+Source: Maelstrom's kafka workload, which is Jepsen's without transactions.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator, Sequence
+from random import Random
+from typing import Any
+
+from splitbrain.checkers.availability import Availability
+from splitbrain.checkers.offsets import Offsets
+from splitbrain.checkers.performance import Performance
+from splitbrain.checkers.stats import Stats
+from splitbrain.harness import generator as gen
+from splitbrain.harness.generator import Operation, Source
+from splitbrain.harness.interpreter import Client
+from splitbrain.harness.systems.clients import Streaming
+from splitbrain.harness.test import Checker, Test, Workload
+from splitbrain.harness.worlds import Cluster
+from splitbrain.workloads._settled import once_settled
+
+KEYS = ("1", "2", "3", "4")
+SHARES = {"send": 0.45, "poll": 0.4, "commit": 0.1, "resume": 0.05}
+
+
+class Kafka(Workload):
+    """Each message has one offset, and consumers miss no message."""
+
+    name = "kafka"
+
+    def generator(self, test: Test) -> Source:
+        return _operations(test.random("kafka"))
+
+    def final_generator(self, test: Test) -> Source:
+        drains = (gen.until_ok(gen.repeat(Operation("drain", key=key))) for key in KEYS)
+        return once_settled(test, gen.concat(*drains))
+
+    def probe(self) -> Operation:
+        return Operation("poll", key=KEYS[0])
+
+    async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
+        return KafkaClient(await test.kv(cluster, node, "send", "poll", "commit_offset", "committed_offset"))
+
+    def checkers(self, test: Test) -> Sequence[Checker]:
+        return Offsets(), Availability(test.system.recovery_bound(test.options)), Stats(), Performance()
+
+
+def _operations(random: Random) -> Iterator[Operation]:
+    messages = itertools.count(1)
+    while True:
+        (f,) = random.choices(list(SHARES), list(SHARES.values()))
+        yield Operation(f, next(messages) if f == "send" else None, random.choice(KEYS))
+
+
+class KafkaClient:
+    """Implements `harness.interpreter.Client`. `checkers.offsets` describes its results."""
+
+    def __init__(self, client: Any) -> None:
+        self._client: Streaming = client
+        self._next: dict[str, int] = {}
+        self.close = client.close
+
+    async def invoke(self, operation: Operation) -> Any:
+        key = str(operation.key)
+        position = self._next.get(key, 0)
+        match operation.f:
+            case "send":
+                return [await self._client.send(key, operation.value), operation.value]
+            case "poll":
+                records = await self._client.poll(key, position)
+                self._next[key] = _after(records, position)
+                return {"from": position, "records": records}
+            case "drain":
+                return {"from": 0, "records": await self._drain(key)}
+            case "commit":
+                await self._client.commit_offset(key, max(position - 1, 0))
+                return max(position - 1, 0)
+            case "resume":
+                committed = await self._client.committed_offset(key)
+                self._next[key] = max(committed or 0, 0)
+                return committed
+        raise ValueError(f"no such operation on a log: {operation.f}")
+
+    async def _drain(self, key: str) -> list[tuple[int, Any]]:
+        records: list[tuple[int, Any]] = []
+        position = 0
+        while True:
+            polled = await self._client.poll(key, position)
+            records += polled
+            if (after := _after(polled, position)) == position:
+                return records
+            position = after
+
+
+def _after(records: Sequence[tuple[int, Any]], position: int) -> int:
+    return max([position, *(offset + 1 for offset, _ in records)])
