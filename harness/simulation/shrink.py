@@ -208,9 +208,16 @@ def _keep_the_evidence(state: Shrinking) -> None:
     begun = [one for one in played.scenario.operations if one.at in ends]
     if not 0 < len(begun) < len(scenario.operations):
         return
-    faults = [one for one in played.scenario.faults if one.at <= max(ends.values())]
+    # A fault takes effect between the time at which it was due and the time at which it was done.
+    due, done = (
+        [one for one in of.faults if one.at <= max(ends.values())] for of in (scenario, played.scenario)
+    )
     ended = [msgspec.structs.replace(one, at=ends[one.at]) for one in begun]
-    for operations, shortest in ((ended, STEP_SECONDS), (begun, STEP_SECONDS), (begun, 0.0)):
+    for operations, faults, shortest in (
+        (ended, due, STEP_SECONDS),
+        (begun, done, STEP_SECONDS),
+        (begun, due, 0.0),
+    ):
         end = max(map(_at, (*operations, *faults))) + STEP_SECONDS
         few = msgspec.structs.replace(scenario, operations=operations, faults=faults, time_limit=end)
         if state.try_(_spaced(few, shortest, math.inf)):
