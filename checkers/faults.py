@@ -225,7 +225,10 @@ def _why_none(done: Sequence[Fault]) -> str:
             "`data` of the node's home: have the adapter keep the store's files in `cluster.home(node)/data`."
         )
     if any("lacked" in value for value in values):
-        why += " No node ended for want of anything, or said in its log that it had too little."
+        why += (
+            " No node ran into the limit. A program with a garbage collector asks for more memory only while "
+            "its data grows: try --workload=set with a higher --rate and a longer --interval."
+        )
     return why
 
 

@@ -33,6 +33,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.simulation.scenario import Fault, Played, Scenario, play
+from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.spec import node_names
 
 RUNS_MAX = 1500
@@ -206,7 +207,10 @@ def _keep_the_evidence(state: Shrinking) -> None:
         if begun.index in events
     }
     begun = [one for one in played.scenario.operations if one.at in ends]
-    if not 0 < len(begun) < len(scenario.operations):
+    # Only a later read tells a stale read from a lost write: every client that wrote reads once more.
+    writers = dict.fromkeys((one.thread, one.key) for one in begun if one.f in ("write", "cas"))
+    witnesses = [Invocation(0.0, thread, "read", key) for thread, key in writers]
+    if not 0 < len(begun) + len(witnesses) < len(scenario.operations):
         return
     # A fault takes effect between the time at which it was due and the time at which it was done.
     due, done = (
@@ -219,7 +223,10 @@ def _keep_the_evidence(state: Shrinking) -> None:
         (begun, due, 0.0),
     ):
         end = max(map(_at, (*operations, *faults))) + STEP_SECONDS
-        few = msgspec.structs.replace(scenario, operations=operations, faults=faults, time_limit=end)
+        operations = [*operations, *(msgspec.structs.replace(one, at=end) for one in witnesses)]
+        few = msgspec.structs.replace(
+            scenario, operations=operations, faults=faults, time_limit=end + STEP_SECONDS
+        )
         if state.try_(_spaced(few, shortest, math.inf)):
             return
 

@@ -115,7 +115,7 @@ def test_a_limit_that_nobody_ran_into_is_no_fault_and_its_end_tells_so() -> None
             little, (7.0, "stop-memory", {"nodes": [], "lacked": lacked}), served=NODES, asked=("memory",)
         )
         assert verdict.valid == valid
-        assert ("No node ended for want of anything" in verdict.summary) == (not lacked)
+        assert ("No node ran into the limit" in verdict.summary) == (not lacked)
 
 
 def test_of_kinds_that_were_drawn_one_that_took_effect_is_enough() -> None:

@@ -84,14 +84,15 @@ def test_a_register_without_cas_is_judged_and_the_verdict_says_what_was_not_test
 @pytest.mark.alone
 def test_a_failure_of_real_processes_shrinks_to_its_evidence() -> None:
     noise = [Invocation(n / 20, 2, "read", "r1") for n in range(20)]
-    stale = [Invocation(0.5, 0, "write", "r0", 1), Invocation(2.0, 1, "read", "r0")]
+    stale = [Invocation(0.5, 0, "write", "r0", 1), Invocation(1.5, 1, "read", "r0")]
+    stale += [Invocation(1.8, 0, "write", "r0", 2), Invocation(2.0, 0, "read", "r0")]
     cut = Fault(0.0, "start-partition", {"cut": [["n1", "n2"]]})
     large = scenario(
         "register", EXAMPLES / "register.py", operations=noise + stale, faults=[cut], time_limit=2.2
     )
     small = shrink(large, runs_max=2)
-    assert [(one.f, one.key) for one in small.operations] == [("write", "r0"), ("read", "r0")]
-    assert small.failure == "invalid: linearizable"
+    assert [(one.f, one.key) for one in small.operations] == [("write", "r0"), ("read", "r0"), ("read", "r0")]
+    assert play(small).reason == ("invalid: linearizable", "Stale read")
 
 
 @real
