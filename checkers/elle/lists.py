@@ -5,7 +5,7 @@ The theory is in `checkers.elle._lists`, which does the work.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, ClassVar
 
 import numpy as np
@@ -125,7 +125,7 @@ class ListAppend:
             Premises(reads, lists.key[reads], lists.of[reads], writers),
             length,
             np.flatnonzero(~lists.reads & (lists.overwritten < 0) & self.happened[lists.of]),
-            graph.only(proven),
+            replace(graph.only(proven), nodes=graph.transactions),  # no such edge touches a tail's hub
         )
 
     def observed(self) -> Observed:

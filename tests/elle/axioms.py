@@ -305,9 +305,10 @@ def _is_just_added(txn: Txn, read: Did, one: Did) -> bool:
     """Whether a transaction read what it had appended itself: that stands last, whatever it missed."""
     own = [did for did in txn.micro[: txn.micro.index(read)] if did[0] != "r" and did[1] == read[1]]
     elements = list(read[2] or ())
-    if one not in own or one[2] not in elements:
+    if one not in own or elements.count(one[2]) != 1:  # twice: it was there before, too
         return False
-    return {value for _, _, value in own}.issuperset(elements[elements.index(one[2]) :])
+    tail = elements[elements.index(one[2]) :]
+    return tail == [value for _, _, value in own if value in tail]
 
 
 def _has(read: Did, one: Did) -> bool:

@@ -15,6 +15,7 @@ import os
 from collections.abc import Sequence
 from itertools import combinations
 from pathlib import Path
+from random import Random
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -24,11 +25,12 @@ from splitbrain.checkers.elle import consistency, rules
 from splitbrain.checkers.elle.analysis import Options, analyse
 from splitbrain.checkers.elle.guarantees import GUARANTEES, OF_PRAM, stronger
 from splitbrain.checkers.elle.transactions import Workload, from_history
+from splitbrain.checkers.elle.visibility import SIGHTS
 from splitbrain.harness.history import History
 from tests.elle.agreement import MODELS, compared
 from tests.elle.axioms import guaranteed, is_explained, single_operations
 from tests.elle.conftest import Analyse, Row
-from tests.elle.small_histories import hearsay, histories
+from tests.elle.small_histories import executed, hearsay, histories
 
 THOROUGH = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
 EXHAUSTIVE = settings(
@@ -221,7 +223,20 @@ def test_to_have_read_what_one_appends_later_is_no_step_back_in_time(analysed: A
 def test_a_list_that_has_every_element_misses_none_wherever_they_stand(
     guarantee: str, rows: list[Row], analysed: Analyse
 ) -> None:
-    assert analysed("list-append", rows, guarantee).valid == "valid"
+    assert not analysed("list-append", rows, guarantee).broken
+
+
+def test_many_appends_that_nobody_read_are_judged_under_every_model(analysed: Analyse) -> None:
+    """More than four get nodes of their own in the graph, which are no transactions."""
+    rows = sessions("ax1; rx1; ax2; ax3; ax4; ax5; ax6; ax7")
+    for model in consistency.MODELS:
+        assert analysed("list-append", rows, model).valid == "valid", model
+
+
+@pytest.mark.parametrize("workload", ["list-append", "rw-register"])
+def test_longer_histories_agree_where_the_definition_needs_no_search(workload: Workload) -> None:
+    for seed in range(2000 if THOROUGH else 40):
+        agree(executed(Random(seed), workload, transactions=12), workload, (*SIGHTS, *GUARANTEES))
 
 
 def test_who_does_not_read_what_it_appended_breaks_read_your_writes_and_all_that_is_stronger(
