@@ -5,7 +5,7 @@ Verifies
     {"from": offset, "records": [[offset, message], ...]}) and `resume` (result: the committed offset):
     an offset has one message, and a message has one offset; a polled message was sent; offsets grow within a
     poll, and from one send of a client to its next; a poll skips no message; the committed offset is not
-    beyond all polled messages; and some drain finds each message that was acknowledged before it.
+    beyond all polled messages; and a drain finds each message that was acknowledged or polled before it.
 Does not verify
     that offsets are dense, that a poll is fresh, or that a commit is kept: a message may come again.
     The verdict is unknown if an acknowledged message was neither polled nor looked for by a drain.
@@ -186,10 +186,15 @@ class _Log:
                     yield _Anomaly("early commit", text, (missed.witness, one))
 
     def _losses(self) -> Iterator[_Anomaly]:
-        drains = [poll for poll, _ in self.polls if poll.begun.f == "drain"]
-        last = max(drains, key=lambda drain: drain.begun.index, default=None)
-        found = {record.message for record in self.polled if record.witness.begun.f == "drain"}
-        for send in self.sends:
-            if last is not None and send.witness.ended.index < last.begun.index and send.message not in found:
-                text = f"{send}, but {last} read the whole log without it, and so did all other clients"
-                yield _Anomaly("lost message", text, (send.witness, last))
+        known: dict[Any, _Record] = {}
+        for record in sorted(self.sends + self.polled, key=lambda one: one.witness.ended.index):
+            known.setdefault(record.message, record)
+        for drain, records in self.polls:
+            if drain.begun.f != "drain":
+                continue
+            found = {record.message for record in records}
+            for record in list(known.values()):
+                if record.message not in found and record.witness.ended.index < drain.begun.index:
+                    del known[record.message]  # it counts once
+                    text = f"{record}, but {drain} read the whole log without it"
+                    yield _Anomaly("lost message", text, (record.witness, drain))

@@ -4,7 +4,7 @@ Verifies
     that every operation succeeded, as long as all faults were faults of links.
 Does not verify
     operations that end after any other fault has begun: a killed or paused node owes no answer, and nobody
-    says when it does again. A compare-and-set may fail.
+    says when it does again.
 Algorithm and source
     Counting, as Maelstrom's `--availability total`; P. Bailis et al., "Highly Available Transactions", 2013.
 Complexity
@@ -16,16 +16,19 @@ from __future__ import annotations
 import numpy as np
 
 from splitbrain.checkers import _words
-from splitbrain.harness.history import FAIL, OK, History
+from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Verdict
 
 _OF_LINKS = ("start-partition", "start-network")
 
 
 class TotalAvailability:
-    """The checker."""
+    """The checker. `excused`: the starts of errors that do not mean that a node was unavailable."""
 
     name = "total-availability"
+
+    def __init__(self, excused: tuple[str, ...]) -> None:
+        self._excused = excused
 
     def check(self, history: History) -> Verdict:
         operations = history.operations
@@ -33,9 +36,12 @@ class TotalAvailability:
         end = others[0].index if others else len(history)
         scope = f" before the first {others[0].f.removeprefix('start-')}" if others else ""
         judged = (operations.complete >= 0) & (operations.complete < end)
-        is_cas = np.array([f == "cas" for f in history.fs], np.bool_)[operations.f]
-        served = (operations.outcome == OK) | (is_cas & (operations.outcome == FAIL))
-        unserved, count = np.flatnonzero(judged & ~served).tolist(), int(judged.sum())
+        count = int(judged.sum())
+        unserved = [
+            row
+            for row in np.flatnonzero(judged & (operations.outcome != OK)).tolist()
+            if not (history.ops[int(operations.complete[row])].error or "").startswith(self._excused)
+        ]
         if not count:
             return Verdict(checker=self.name, valid="unknown", summary=f"No operation ended{scope}.")
         if not unserved:

@@ -203,7 +203,9 @@ def _checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
     from splitbrain.checkers.hoped import Hoped
     from splitbrain.checkers.replicas import Replicas
     from splitbrain.checkers.total_availability import TotalAvailability
+    from splitbrain.harness.history import UNSUPPORTED
     from splitbrain.harness.systems import Replicated
+    from splitbrain.harness.systems.clients import MISMATCH, NOT_SENT
 
     faults = Faults(
         asked=test.nemesis.asked,
@@ -219,7 +221,7 @@ def _checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
     compared = isinstance(test.system, Replicated) and (test.script is None or test.script.final)
     judges = [*own, *([Replicas()] if compared else [])]
     if test.promise is not None and test.promise.totally_available:
-        judges.append(TotalAvailability())
+        judges.append(TotalAvailability(excused=(NOT_SENT, MISMATCH, UNSUPPORTED)))
     if test.promise is not None and not test.promise.given:
         judges = [Hoped(one) for one in judges]
     return [*judges, faults]

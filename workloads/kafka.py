@@ -8,6 +8,7 @@ Source: Maelstrom's kafka workload, which is Jepsen's without transactions.
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 from collections.abc import Iterator, Sequence
 from random import Random
@@ -20,13 +21,15 @@ from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.interpreter import Client
-from splitbrain.harness.systems.clients import Streaming
+from splitbrain.harness.systems.clients import NOT_SENT, Refused, Streaming
 from splitbrain.harness.test import Checker, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._settled import once_settled
 
 KEYS = ("1", "2", "3", "4")
 SHARES = {"send": 0.45, "poll": 0.4, "commit": 0.1, "resume": 0.05}
+EMPTY_POLLS, EMPTY_SECONDS = 30, 2.0
+"""A poll may be empty before the end of a log. A drain ends after so many in a row, or after so long."""
 
 
 class Kafka(Workload):
@@ -64,6 +67,7 @@ class KafkaClient:
     def __init__(self, client: Any) -> None:
         self._client: Streaming = client
         self._next: dict[str, int] = {}
+        self._polled: dict[str, int] = {}
         self.close = client.close
 
     async def invoke(self, operation: Operation) -> Any:
@@ -75,12 +79,16 @@ class KafkaClient:
             case "poll":
                 records = await self._client.poll(key, position)
                 self._next[key] = _after(records, position)
+                if records:
+                    self._polled[key] = records[-1][0]
                 return {"from": position, "records": records}
             case "drain":
                 return {"from": 0, "records": await self._drain(key)}
             case "commit":
-                await self._client.commit_offset(key, max(position - 1, 0))
-                return max(position - 1, 0)
+                if key not in self._polled:
+                    raise Refused(f"{NOT_SENT}: this client has polled no message")
+                await self._client.commit_offset(key, self._polled[key])
+                return self._polled[key]
             case "resume":
                 committed = await self._client.committed_offset(key)
                 self._next[key] = max(committed or 0, 0)
@@ -89,13 +97,17 @@ class KafkaClient:
 
     async def _drain(self, key: str) -> list[tuple[int, Any]]:
         records: list[tuple[int, Any]] = []
-        position = 0
-        while True:
+        now = asyncio.get_running_loop().time
+        position, empty, since = 0, 0, now()
+        while empty < EMPTY_POLLS and now() < since + EMPTY_SECONDS:
             polled = await self._client.poll(key, position)
             records += polled
-            if (after := _after(polled, position)) == position:
-                return records
-            position = after
+            if (after := _after(polled, position)) > position:
+                position, empty, since = after, 0, now()
+            else:
+                empty += 1
+                await asyncio.sleep(0.01)
+        return records
 
 
 def _after(records: Sequence[tuple[int, Any]], position: int) -> int:

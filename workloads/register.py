@@ -26,7 +26,7 @@ from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step, fill
 from splitbrain.harness.history import UNSUPPORTED, Op
 from splitbrain.harness.interpreter import Client
-from splitbrain.harness.systems.clients import KV, Deleting, Refused
+from splitbrain.harness.systems.clients import KV, MISMATCH, NOT_SENT, Deleting, Refused
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Follower, Test, Workload
 from splitbrain.harness.worlds import Cluster
 
@@ -40,7 +40,7 @@ MORTAL = (("read", 0.25), ("delete", 0.25), ("write", 0.2), ("cas before", 0.2),
 """What the writing clients do with a key that is deleted now and then, and how often. They read, too: who is
 to remember a version must have seen it."""
 
-_UNABLE = "its clients have no `delete`"
+_UNABLE = f"{NOT_SENT}: its clients have no `delete`"
 
 
 class Register(Workload):
@@ -103,7 +103,7 @@ class RegisterClient:
             case "cas":
                 old, new = operation.value
                 if not await self._kv.cas(key, old, new):
-                    raise Refused(f"the value was not {old}")
+                    raise Refused(f"{MISMATCH} {old}")
             case _:
                 raise ValueError(f"no such operation on a register: {operation.f}")
         return operation.value

@@ -13,6 +13,12 @@ if TYPE_CHECKING:  # a client may live on a host that has nothing but Python: hi
     from splitbrain.harness.history import Versioned
 
 
+NOT_SENT = "not sent"
+"""The start of a `Refused` for an operation that the client could not put to the system."""
+MISMATCH = "the value was not"
+"""The start of a `Refused` for a compare-and-set that the system served, and that found another value."""
+
+
 class Refused(Exception):
     """The operation has definitely not happened: becomes `fail`."""
 

@@ -47,6 +47,8 @@ def judged(operations: list[Done]) -> Verdict:
         ("skipped message", [send("a", 0), send("b", 1), poll(0, "1b")]),
         ("skipped message", [send("b", 1), poll(0, "1b"), send("a", 0, process=1)]),
         ("early commit", [send("a", 0), send("b", 1), poll(0, "0a"), resume(2)]),
+        ("lost message", [send("a", 0), poll(0, "0a", "drain"), poll(0, "", "drain")]),
+        ("lost message", [send("a", 0, outcome="info"), poll(0, "0a"), poll(0, "", "drain")]),
         ("lost message", [send("a", 0), poll(0, "0a"), poll(0, "", "drain")]),
     ],
 )

@@ -9,16 +9,16 @@ from splitbrain.harness.history import NEMESIS, History, Op, OpType
 
 
 @pytest.mark.parametrize(
-    ("fault", "f", "outcome", "valid"),
+    ("fault", "error", "outcome", "valid"),
     [
-        ("partition", "read", "ok", "valid"),
-        ("partition", "read", "fail", "invalid"),
-        ("partition", "cas", "fail", "valid"),
-        ("network", "cas", "info", "invalid"),
-        ("kill", "read", "info", "unknown"),
+        ("partition", None, "ok", "valid"),
+        ("partition", "no leader", "fail", "invalid"),
+        ("partition", "the value was not 3", "fail", "valid"),
+        ("network", "timeout", "info", "invalid"),
+        ("kill", "timeout", "info", "unknown"),
     ],
 )
-def test_an_operation_during_a_fault(fault: str, f: str, outcome: OpType, valid: str) -> None:
+def test_an_operation_during_a_fault(fault: str, error: str | None, outcome: OpType, valid: str) -> None:
     ops = [Op(index, index, "info", NEMESIS, f"start-{fault}") for index in (0, 1)]
-    ops += [Op(2, 2, "invoke", 0, f), Op(3, 3, outcome, 0, f)]
-    assert TotalAvailability().check(History(ops)).valid == valid
+    ops += [Op(2, 2, "invoke", 0, "cas"), Op(3, 3, outcome, 0, "cas", error=error)]
+    assert TotalAvailability(("the value was not",)).check(History(ops)).valid == valid

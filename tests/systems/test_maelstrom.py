@@ -74,7 +74,11 @@ def test_messages_that_are_told_once_are_lost_where_a_link_was_cut(tmp_path: Pat
 @real
 def test_a_register_without_cas_is_judged_and_the_verdict_says_what_was_not_tested(tmp_path: Path) -> None:
     results = run(
-        tmp_path, f"{sys.executable} register.py --forward-reads", "--workload=register", "--time-limit=2"
+        tmp_path,
+        f"{sys.executable} register.py --forward-reads",
+        "--workload=register",
+        "--time-limit=3",
+        "--setting=availability=total",
     )
     assert results.outcome == "valid", results
     assert "Not tested: the system has no cas." in (tmp_path / "latest" / "report.html").read_text()
@@ -82,7 +86,8 @@ def test_a_register_without_cas_is_judged_and_the_verdict_says_what_was_not_test
 
 @real
 @pytest.mark.alone
-def test_a_failure_of_real_processes_shrinks_to_its_evidence() -> None:
+def test_a_failure_of_real_processes_shrinks_to_its_evidence(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("splitbrain.harness.simulation.shrink.STEP_SECONDS", 1.0)  # for slow machines
     noise = [Invocation(n / 20, 2, "read", "r1") for n in range(20)]
     stale = [Invocation(0.5, 0, "write", "r0", 1), Invocation(1.5, 1, "read", "r0")]
     stale += [Invocation(1.8, 0, "write", "r0", 2), Invocation(2.0, 0, "read", "r0")]
@@ -98,7 +103,7 @@ def test_a_failure_of_real_processes_shrinks_to_its_evidence() -> None:
 @real
 @pytest.mark.parametrize(("service", "outcome"), [("lin-kv", "valid"), ("lww-kv", "invalid")])
 def test_logs_need_a_linearizable_service(service: str, outcome: str, tmp_path: Path) -> None:
-    options = "--workload=kafka", "--time-limit=3", "--setting=convergence=0.1", "--seed=1"
+    options = "--workload=kafka", "--time-limit=5", "--setting=convergence=0.1", "--seed=1"
     results = run(tmp_path, f"{sys.executable} kafka.py {service}", *options)
     assert results.outcome == outcome, results
 

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.history import UNSUPPORTED
-from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.clients import NOT_SENT, Indeterminate, Refused
 from splitbrain.harness.systems.maelstrom.hub import Hub
 from splitbrain.harness.systems.maelstrom.relay import excerpt
 from splitbrain.harness.systems.maelstrom.services import Code
@@ -80,7 +80,7 @@ class Client:
 
     async def cas(self, key: str, old: Any, new: Any) -> bool:
         if old is None:
-            raise Refused("not sent: Maelstrom's cas needs a key that exists")
+            raise Refused(f"{NOT_SENT}: Maelstrom's cas needs a key that exists")
         try:
             await self._ask("cas", key=_number(key), **{"from": old, "to": new})
         except _Definite as error:
@@ -102,7 +102,7 @@ class Client:
     async def perform(self, micros: list[list[Any]]) -> list[list[Any]]:
         asked = [(f, _number(key), value) for f, key, value in micros]
         done = await self._ask("txn", ("txn", list[tuple[str, int, Any]]), txn=asked)
-        if [one[:2] for one in done] != [one[:2] for one in asked]:
+        if [(f, key, None if f == "r" else value) for f, key, value in done] != asked:
             raise self._hub.reject(
                 f"{self._node} answered the transaction {asked} with other operations: {done}"
             )

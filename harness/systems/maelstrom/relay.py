@@ -30,7 +30,7 @@ from typing import Any
 HUB_PORT, PEER_PORT = 7000, 7001
 LINE_MAX = 1 << 26
 DATAGRAM_MAX = 16_000
-CONNECT_SECONDS = 0.9
+CONNECT_MS = 900
 """Less than TCP waits before it tries again: a cut loses a large message, as it loses a datagram."""
 EXCERPT_MAX = 300
 _EARLY_MAX = 10_000
@@ -75,7 +75,9 @@ class Relay:
     async def run(self) -> None:
         """Returns when the program closes its output."""
         asyncio.get_running_loop().add_reader(self._socket, self._read_datagrams)
-        peers = await asyncio.start_server(self._read_large, self._addresses[self._node], PEER_PORT)
+        peers = await asyncio.start_server(
+            self._read_large, self._addresses[self._node], PEER_PORT, backlog=4096
+        )
         hub = await asyncio.start_server(self._serve_hub, "0.0.0.0", HUB_PORT, limit=LINE_MAX)
         assert self._program.stdout is not None
         with closing(peers), closing(hub):
@@ -108,14 +110,17 @@ class Relay:
             _warn(f"lost a message to {to}: {error}")
 
     async def _send_large(self, to: str, data: bytes) -> None:
+        loop = asyncio.get_running_loop()
         try:
-            connecting = asyncio.open_connection(self._addresses[to], PEER_PORT)
-            _, writer = await asyncio.wait_for(connecting, CONNECT_SECONDS)
+            with socket.socket() as stream:
+                stream.setblocking(False)
+                # The kernel keeps the time, so a relay that stalls loses nothing.
+                stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, CONNECT_MS)
+                await loop.sock_connect(stream, (self._addresses[to], PEER_PORT))
+                stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 0)
+                await loop.sock_sendall(stream, data)
         except OSError as error:
-            _warn(f"lost a message to {to}: {str(error) or 'no connection'}")
-        else:
-            writer.write(data)
-            writer.close()
+            _warn(f"lost a message to {to}: {error}")
 
     def _report(self, **fields: Any) -> None:
         if self._hub is not None:

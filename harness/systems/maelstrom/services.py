@@ -1,6 +1,6 @@
 """The services that Maelstrom's programs may ask. No fault touches them.
 
-Each store is as weak as its name allows, so that a program which relies on more fails here.
+The weaker stores use their freedom, so that a program which relies on more fails here.
 """
 
 from __future__ import annotations
@@ -56,7 +56,11 @@ class Services:
         if store is None or kind not in ("read", "write", "cas"):
             return _error(Code.NOT_SUPPORTED, f"{service} knows no {kind!r}")
         key = json.dumps(body["key"], sort_keys=True)
-        value = store.find(key, store.state(node, kind))
+        value = store.find(key, store.state(node, changes=False))
+        if kind == "cas" and value == body["from"] == body["to"]:
+            return {"type": "cas_ok"}  # it only reads, so it is no barrier
+        if kind != "read":
+            value = store.find(key, store.state(node, changes=True))
         if value is _MISSING and kind != "write" and not (kind == "cas" and body.get("create_if_not_exists")):
             return _error(Code.KEY_DOES_NOT_EXIST, f"there is no key {key}")
         if kind == "read":
@@ -80,7 +84,7 @@ class _Linearizable:
         self._versions: defaultdict[str, list[tuple[int, Any]]] = defaultdict(list)
         self._seen: defaultdict[str, int] = defaultdict(int)
 
-    def state(self, node: str, kind: str) -> int:
+    def state(self, node: str, *, changes: bool) -> int:
         """The state that the node's request meets."""
         return self._writes
 
@@ -98,8 +102,8 @@ class _Linearizable:
 class _Sequential(_Linearizable):
     """A read meets any state that is no older than the last state that its node met."""
 
-    def state(self, node: str, kind: str) -> int:
-        oldest = self._seen[node] if kind == "read" else self._writes
+    def state(self, node: str, *, changes: bool) -> int:
+        oldest = self._writes if changes else self._seen[node]
         self._seen[node] = self._random.randint(oldest, self._writes)
         return self._seen[node]
 
@@ -109,7 +113,7 @@ class _LastWriteWins(_Linearizable):
 
     _replica = 0
 
-    def state(self, node: str, kind: str) -> int:
+    def state(self, node: str, *, changes: bool) -> int:
         if self._random.random() < 0.25:
             self._replica = self._writes
         return self._random.choice((self._replica, self._writes))
