@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -30,7 +31,7 @@ BENCHMARKS = {
         "restart of all",
     ),
     "gossip_scale": ("benchmarks/gossip_scale.py --agents=10 --seconds=2 --output={out}", "| 10"),
-    "hostile": ("-m benchmarks.hostile --seconds=0.5", "nothing was caught unawares"),
+    "hostile": ("-m benchmarks.hostile --inputs=100", "no findings"),
     "run_loop": ("benchmarks/run_loop.py 500", "{"),
     "raft_seeds": ("-m benchmarks.raft_seeds --seeds=0:1", "0 failures in 1 seeds"),
     "soak": ("benchmarks/soak.py --minutes=0.05 --nemesis=none --nodes=1 --store={out}", "oldest agent"),
@@ -46,6 +47,8 @@ def test_a_benchmark_runs(name: str, tmp_path: Path) -> None:
     missing = Netns().missing() if name in NEED_NETNS else None
     if missing is not None:
         pytest.skip(missing)
+    if name == "hostile" and find_spec("atheris") is None:
+        pytest.skip("Atheris has no wheel for this platform")
     command, shows = BENCHMARKS[name]
     argv = [sys.executable, *command.format(out=tmp_path / "out").split()]
     done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, timeout=120, check=False)

@@ -73,7 +73,7 @@ def _put(given: Given) -> None:
     if given["base64"]:
         try:
             value = base64.b64decode(value, validate=True)
-        except binascii.Error as error:
+        except ValueError as error:
             raise Refused(f"Error! Cannot base 64 decode data: {error}") from error
     session, acquires, releases = given["session"], given["acquire"], given["release"]
     if (acquires or releases) and not session:

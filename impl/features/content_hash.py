@@ -48,7 +48,7 @@ def _hash(value: Any) -> int:
         case bool():
             return _fnv(bytes([value]))
         case int():
-            return _fnv(struct.pack("<q", value))
+            return _fnv(struct.pack("<Q", value % 2**64))
         case str():
             return _fnv(value.encode())
         case list():

@@ -10,10 +10,9 @@ Rules (Consul: agent/operator_endpoint.go, agent/consul/internal_endpoint.go)
 from __future__ import annotations
 
 import asyncio
-import binascii
 from base64 import b64decode
 from collections import Counter
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 
@@ -50,7 +49,7 @@ class KeyringOperation(Inquiry[list[Ring]], frozen=True, tag="Internal.KeyringOp
     question: str
     """`keys.LIST`, or one of `keys.CHANGES`."""
     key: bytes = b""
-    relay_factor: int = 0
+    relay_factor: Annotated[int, msgspec.Meta(ge=0, le=RELAY_FACTOR_MAX)] = 0
     here_only: bool = False
     """In the LAN pool of the datacenter that is asked."""
     options: Options = DEFAULT
@@ -149,15 +148,15 @@ async def _keyring(exchange: Exchange) -> Response:
 def _key(body: bytes) -> bytes:
     try:
         return b64decode(msgspec.json.decode(body, type=_Body).key, validate=True)
-    except msgspec.MsgspecError as error:
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise HttpError(400, f"Request decode failed: {error}") from None
-    except binascii.Error:
+    except ValueError:
         raise RequestFailed("the key is not in base64") from None
 
 
 def _relay_factor(exchange: Exchange) -> int:
     text = exchange.parameters.get("relay-factor", "") or "0"
-    if not text.lstrip("-").isdecimal():
+    if not text.removeprefix("-").isdecimal():
         raise HttpError(400, f"Error parsing relay factor: {text!r} is not a number")
     if not 0 <= int(text) <= RELAY_FACTOR_MAX:
         raise HttpError(400, "Invalid relay-factor: Relay factor must be in range: [0, 5]")

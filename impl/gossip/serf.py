@@ -57,6 +57,9 @@ _PROTOCOL_RELAY = 5
 
 _Phase = Literal["member", "leaving", "lingering", "left"]
 
+LAMPORT_STEP_MAX = 2**32
+"""How far one message can advance a clock. A clock beyond 64 bits could not be sent any more."""
+
 
 class LamportClock:
     """Serf's: one ahead of everything it has seen."""
@@ -66,7 +69,7 @@ class LamportClock:
         self.time = 1
 
     def witness(self, time: int) -> None:
-        self.time = max(self.time, time + 1)
+        self.time = max(self.time, min(time + 1, self.time + LAMPORT_STEP_MAX))
 
     def increment(self) -> None:
         self.time += 1
@@ -661,7 +664,8 @@ class Gossip(Memberlist):
         left = dict.fromkeys(remote.left)
         for name in left:
             # The intent must have been newer than the member's last, or it would not have left.
-            self._leave_intent(LeaveIntent(remote.status_times.get(name, 0) + 1, name))
+            time = min(remote.status_times.get(name, 0) + 1, serf_messages.LAMPORT_MAX)
+            self._leave_intent(LeaveIntent(time, name))
         get, now = self._records.get, self._clock.time
         for name, time in remote.status_times.items():
             record = get(name)

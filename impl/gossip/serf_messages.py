@@ -21,7 +21,7 @@ from .errors import Malformed, TooLarge
 from .wire import Fields
 
 _TAGS = 0xFF
-_LAMPORT_MAX = 0xFFFF_FFFF_FFFF_FFFF
+LAMPORT_MAX = 0xFFFF_FFFF_FFFF_FFFF
 _NODES_MAX = 65_536
 _RELAY = 9
 
@@ -155,7 +155,7 @@ def decode_state(data: bytes) -> UserState:
     fields = Fields("Serf push/pull", wire.unpack(data[1:], _NODES_MAX))
     times = fields.raw("StatusLTimes") or {}
     if not isinstance(times, dict) or not all(
-        type(time) is int and 0 <= time <= _LAMPORT_MAX for time in times.values()
+        type(time) is int and 0 <= time <= LAMPORT_MAX for time in times.values()
     ):
         raise fields.wrong("StatusLTimes", "is not a map of Lamport times")
     return UserState(
@@ -205,7 +205,7 @@ def _decode_events(value: object) -> Events:
 
 
 def _time(fields: Fields, field: str) -> int:
-    return fields.integer(field, _LAMPORT_MAX)
+    return fields.integer(field, LAMPORT_MAX)
 
 
 def _list(fields: Fields, field: str) -> list[object]:

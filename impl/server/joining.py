@@ -73,7 +73,7 @@ async def look_up(addresses: Iterable[Address]) -> tuple[dict[Address, Address],
             continue
         try:
             known = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
-        except OSError as error:
+        except (OSError, UnicodeError) as error:
             errors[host, port] = str(error)
         else:
             found.update({(str(one[4][0]), port): (host, port) for one in known})

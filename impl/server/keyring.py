@@ -15,7 +15,6 @@ Source: Consul, agent/keyring.go; serf internal_query.go.
 from __future__ import annotations
 
 import asyncio
-import binascii
 import logging
 from base64 import b64decode, b64encode
 
@@ -77,7 +76,7 @@ class PoolKeys:
             return []
         try:
             kept = [b64decode(key, validate=True) for key in msgspec.json.decode(data, type=list[str])]
-        except (msgspec.MsgspecError, binascii.Error):
+        except (msgspec.MsgspecError, ValueError):
             kept = []
         if not kept:
             raise self._broken("is not a list of keys in base64")

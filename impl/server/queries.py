@@ -49,7 +49,7 @@ def after_waiting(options: Options, waited_ns: int) -> Options:
 
 def wait_ns(options: Options) -> int:
     """How long a blocking query waits, before jitter."""
-    return min(options.wait_ns or DEFAULT_WAIT_NS, WAIT_MAX_NS)
+    return min(max(options.wait_ns, 0) or DEFAULT_WAIT_NS, WAIT_MAX_NS)
 
 
 class Queries:

@@ -197,7 +197,7 @@ def read_snapshot(schemas: Sequence[Schema[Any]], data: bytes) -> tuple[int, Ite
         header = msgspec.msgpack.decode(next(messages), type=_Header)
     except StopIteration:
         raise GarbledSnapshot("it is empty") from None
-    except msgspec.MsgspecError as error:
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise GarbledSnapshot(str(error)) from None
     if header.version != SNAPSHOT_VERSION:
         raise GarbledSnapshot(f"version {header.version}; this program knows version {SNAPSHOT_VERSION}")
@@ -220,7 +220,7 @@ def _chunks(
                 raise GarbledSnapshot(f"it ends early, at byte {size}")
             try:
                 rows = decoder.decode(message)
-            except (msgspec.MsgspecError, RecursionError) as error:
+            except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
                 raise GarbledSnapshot(str(error)) from None
             missing -= len(rows)
             if missing < 0:

@@ -1,0 +1,1 @@
+"""Coverage-guided fuzzing of proconsul: `python -m benchmarks.hostile --help`."""

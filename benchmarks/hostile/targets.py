@@ -1,0 +1,173 @@
+"""The ways into a server, and the checks that a server must pass after hostile input."""
+
+from __future__ import annotations
+
+import gc
+import gzip
+import hashlib
+import io
+import struct
+import tarfile
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+import msgspec
+
+from benchmarks.hostile import seeds
+from benchmarks.hostile.mutation import Mutator
+from benchmarks.hostile.sandbox import Sandbox
+from splitbrain.impl import archive
+from splitbrain.impl.acl import policy
+from splitbrain.impl.acl.config import AclConfig, Secrets
+from splitbrain.impl.config import HttpConfig
+from splitbrain.impl.features import TABLES, snapshot
+from splitbrain.impl.features.wholeness import contradiction
+from splitbrain.impl.server.frames import RAFT, RPC
+
+SERVER, LAN, WAN, HTTP, DNS = 8300, 8301, 8302, 8500, 8600
+
+TRUSTING = {
+    "acl": AclConfig(enabled=True, tokens=Secrets(initial_management=seeds.TOKEN, default=seeds.TOKEN)),
+    "http": HttpConfig(blocked=("/v1/agent/leave",)),
+}
+"""ACLs are on, and a request without a token has the management token. It may not stop the agent."""
+LOCKED = {
+    "acl": AclConfig(enabled=True, default_allows=False, tokens=Secrets(initial_management="unknown")),
+    "encrypt": "c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0",
+}
+
+
+@dataclass(frozen=True)
+class Target:
+    send: Callable[[Sandbox, bytes], object]
+    seeds: Callable[[], Iterator[bytes]]
+    mutate: Callable[[Mutator, bytes], bytes] | None
+    share: float
+    """Of all inputs, in percent. Targets whose inputs are cheap get more."""
+    settings: dict[str, Any] = field(default_factory=dict)
+    lifetime: int | None = 5000
+    """Inputs until the server is audited and replaced: valid writes rightly make it grow."""
+
+    def start(self) -> Sandbox:
+        sandbox = Sandbox(**self.settings)
+        for line, body in seeds.WRITES:
+            request(sandbox, seeds.request(line, body))
+        return sandbox
+
+    def audit(self, sandbox: Sandbox) -> None:
+        """The server has released its connections, its state is consistent, and it starts from its disk."""
+        sandbox.wait(20)
+        if len(sandbox.connections) > 100:  # the loop drops cancelled timers by the hundred
+            gc.collect()
+            assert len(sandbox.connections) <= 100, f"{len(sandbox.connections)} closed connections are kept"
+        assert sandbox.agent._driver is not None
+        tables = sandbox.agent._driver.machine.store.tables
+        rows = {table.schema.name: {table.schema.key(row): row for row in table} for table in tables}
+        assert not contradiction(rows), contradiction(rows)
+        sandbox.stop()
+        Sandbox(sandbox.disk, **self.settings).stop()
+
+
+def packet(sandbox: Sandbox, data: bytes) -> None:
+    sandbox.datagram(WAN if b".dc" in data else LAN, data)
+
+
+def stream(sandbox: Sandbox, data: bytes) -> bytes:
+    return sandbox.stream(WAN if b".dc" in data else LAN, data)
+
+
+def call(sandbox: Sandbox, data: bytes, kind: int = RPC) -> bytes:
+    """A msgpack array is sent as one frame, and anything else as it is."""
+    if b"\x90" <= data[:1] <= b"\x9f":
+        data = struct.pack(">BI", kind, len(data)) + data
+    return sandbox.stream(SERVER, data)
+
+
+def raft(sandbox: Sandbox, data: bytes) -> None:
+    call(sandbox, data, RAFT)
+
+
+def question(sandbox: Sandbox, data: bytes) -> None:
+    if len(data) % 8:
+        sandbox.datagram(DNS, data)
+    else:
+        sandbox.stream(DNS, len(data).to_bytes(2) + data)
+
+
+def request(sandbox: Sandbox, data: bytes) -> bytes:
+    """An input in the short form of `seeds.request` gets a version and the right Content-Length."""
+    head, short, body = data.partition(b"\n\n")
+    if short:
+        line, *headers = head.split(b"\n")
+        data = b"\r\n".join((line + b" HTTP/1.1", *headers, b"content-length: %d" % len(body), b"", body))
+    return sandbox.stream(HTTP, data)
+
+
+def rules(sandbox: Sandbox, data: bytes) -> None:
+    with suppress(policy.PolicyError):
+        policy.parse(data.decode(errors="replace"))
+
+
+def restore(sandbox: Sandbox, data: bytes) -> None:
+    """Restore an archive with these rows and read them. Other inputs are spliced into the tar file."""
+    try:
+        rows, damage = msgspec.msgpack.decode(data, type=dict[str, list[msgspec.Raw]]), b""
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        rows, damage = {}, data
+    names = [table.name for table in TABLES if table is not snapshot.PARTS]
+    contents = [{"name": name, "rows": len(rows.get(name, ())), "index": 1} for name in names]
+    header = {"version": 2, "last_applied": 1, "tables": contents}
+    parts = map(msgspec.msgpack.encode, (header, *filter(None, map(rows.get, names))))
+    tar = _tar(b"".join(struct.pack("<I", len(part)) + part for part in parts))
+    at = sum(damage) % 4096
+    body = gzip.compress(tar[:at] + damage + tar[at + len(damage) :], 1)
+    if request(sandbox, b"PUT /v1/snapshot\n\n" + body).startswith(b"HTTP/1.1 200"):
+        for path in "kv/?recurse", "catalog/nodes?near=a", "health/state/any", "session/list", "query":
+            request(sandbox, seeds.request(f"GET /v1/{path}"))
+
+
+def _tar(state: bytes) -> bytes:
+    meta = b'{"Format": "proconsul"}'
+    sums = "".join(
+        f"{hashlib.sha256(content).hexdigest()}  {name}\n"
+        for name, content in ((archive.META, meta), (archive.STATE, state))
+    ).encode()
+    out = io.BytesIO()
+    with tarfile.open(fileobj=out, mode="w") as tar:
+        for name, content in ((archive.META, meta), (archive.STATE, state), (archive.SUMS, sums)):
+            info = tarfile.TarInfo(name)
+            info.size = len(content)
+            tar.addfile(info, io.BytesIO(content))
+    return out.getvalue()
+
+
+_ENTRANCES = (packet, stream, call, question, request)
+
+
+def outsider(sandbox: Sandbox, data: bytes) -> None:
+    """The first byte chooses the port."""
+    if data:
+        _ENTRANCES[data[0] % len(_ENTRANCES)](sandbox, data[1:])
+
+
+def _outsider_seeds() -> Iterator[bytes]:
+    for number, made in enumerate(
+        (seeds.packets, seeds.streams, seeds.calls, seeds.questions, seeds.requests)
+    ):
+        yield from (bytes((number,)) + seed for seed in made())
+    yield b"\1\x0a\0\0\0\x30\1" + bytes(47)  # has the form of an encrypted stream
+
+
+TARGETS = {
+    "gossip-packets": Target(packet, seeds.packets, Mutator.gossip, 50),
+    "gossip-streams": Target(stream, seeds.streams, Mutator.gossip, 5),
+    "rpc": Target(call, seeds.calls, Mutator.msgpack, 12),
+    "raft": Target(raft, seeds.raft, Mutator.msgpack, 15),
+    "http": Target(request, seeds.requests, Mutator.http, 7, TRUSTING),
+    "dns": Target(question, seeds.questions, None, 3, lifetime=None),
+    "policies": Target(rules, seeds.policies, None, 2.9, lifetime=None),
+    "snapshots": Target(restore, seeds.states, Mutator.msgpack, 0.1, lifetime=500),
+    "outsider": Target(outsider, _outsider_seeds, None, 5, LOCKED, lifetime=None),
+}
