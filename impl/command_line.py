@@ -7,7 +7,6 @@ and the key.
 
 from __future__ import annotations
 
-import binascii
 import ipaddress
 import os
 import re
@@ -30,6 +29,7 @@ from splitbrain.impl.config import (
     DnsConfig,
     HttpConfig,
     LogConfig,
+    RateLimitConfig,
     parse_address,
 )
 from splitbrain.impl.config_files import BrokenConfig, Settings, merge, parse, read
@@ -40,6 +40,7 @@ from splitbrain.impl.gossip import Config as GossipConfig
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.tls.settings import BrokenTls, TlsConfig
 from splitbrain.impl.tls.settings import read as read_tls
+from splitbrain.impl.watches.config import Watch, parse_watch
 
 __all__ = ["BrokenConfig", "UsageError", "load", "with_node_id"]
 
@@ -48,6 +49,7 @@ NODE_ID_FILE = "node-id"
 
 MILLISECOND_NS = 1_000_000
 SECOND_NS = 1000 * MILLISECOND_NS
+YEAR_NS = 365 * 24 * 3600 * SECOND_NS
 
 
 class UsageError(Exception):
@@ -189,6 +191,10 @@ class _Reader:
         """In ns; a `pause` between two tries must not be none at all."""
         text = self.take(key, None)
         return default_ns if text is None else _duration(key, text, MILLISECOND_NS if pause else 0)
+
+    def timeout(self, key: str, default_ns: int) -> int:
+        """In ns. "0s" switches the timeout off."""
+        return self.duration(key, default_ns) or YEAR_NS
 
     def port(self, key: str, default: int) -> int:
         value: int = self.take(key, default)
@@ -353,6 +359,15 @@ def _agent_config(settings: Settings, *, dev: bool) -> tuple[AgentConfig, set[st
         rpc_max_conns_per_client=read.count(
             "limits.rpc_max_conns_per_client", AgentConfig.rpc_max_conns_per_client, 0
         ),
+        rate_limits=_rate_limits(read),
+        https_handshake_timeout_ns=read.timeout(
+            "limits.https_handshake_timeout", AgentConfig.https_handshake_timeout_ns
+        ),
+        rpc_handshake_timeout_ns=read.timeout(
+            "limits.rpc_handshake_timeout", AgentConfig.rpc_handshake_timeout_ns
+        ),
+        rpc_client_timeout_ns=read.timeout("limits.rpc_client_timeout", AgentConfig.rpc_client_timeout_ns),
+        watches=_watches(read),
         gossip_lan=_gossip(read, "gossip_lan", LAN),
         gossip_wan=_gossip(read, "gossip_wan", WAN),
         encrypt=_gossip_key(read),
@@ -413,6 +428,26 @@ def _acl(read: _Reader) -> AclConfig:
     )
 
 
+def _rate_limits(read: _Reader) -> RateLimitConfig:
+    return RateLimitConfig(
+        rpc_rate=read.take("limits.rpc_rate", -1),
+        rpc_max_burst=read.count("limits.rpc_max_burst", RateLimitConfig.rpc_max_burst, 0),
+        mode=_one_of(read, "limits.request_limits.mode", "disabled", ("disabled", "permissive", "enforcing")),
+        read_rate=read.take("limits.request_limits.read_rate", -1),
+        write_rate=read.take("limits.request_limits.write_rate", -1),
+    )
+
+
+def _watches(read: _Reader) -> tuple[Watch, ...]:
+    watches = []
+    for number, given in enumerate(read.objects("watches"), 1):
+        try:
+            watches.append(parse_watch(given))
+        except ValueError as error:
+            raise BrokenConfig(f"watches, number {number}: {error}") from None
+    return tuple(watches)
+
+
 def _datacenter(read: _Reader) -> str:
     name = read.text("datacenter", "dc1").lower()
     if not re.fullmatch(r"[a-z0-9_-]{1,63}", name):  # it is part of names in DNS
@@ -426,7 +461,7 @@ def _gossip_key(read: _Reader) -> str:
     try:
         if not key or len(b64decode(key, validate=True)) in (16, 24, 32):
             return key
-    except binascii.Error:
+    except ValueError:
         pass
     raise BrokenConfig(
         "encrypt has invalid key: it must be 16, 24 or 32 bytes in base64 (`proconsul keygen` makes one)"

@@ -23,6 +23,7 @@ from splitbrain.impl.tls.settings import TlsConfig
 if TYPE_CHECKING:
     from splitbrain.impl.features.catalog import Service
     from splitbrain.impl.server.probes import Probe
+    from splitbrain.impl.watches.config import Watch
 
 SECOND_NS = 1_000_000_000
 
@@ -82,6 +83,18 @@ class HttpConfig:
     default_wait_ns: int = 300 * SECOND_NS
     """How long a blocking query waits that does not say."""
     wait_ns_max: int = 600 * SECOND_NS
+
+
+@dataclass(frozen=True, kw_only=True)
+class RateLimitConfig:
+    """Rates are requests a second. A negative rate means no limit."""
+
+    rpc_rate: float = -1
+    rpc_max_burst: int = 1000
+    mode: str = "disabled"
+    """For the read and write rates: disabled, permissive or enforcing."""
+    read_rate: float = -1
+    write_rate: float = -1
 
 
 LOG_LEVELS = {"trace": 10, "debug": 10, "info": 20, "warn": 30, "err": 40, "error": 40}
@@ -164,6 +177,7 @@ class AgentConfig:
     services: tuple[Service, ...] = ()
     """Those of the configuration files, which need not be registered, and their checks."""
     checks: tuple[Probe, ...] = ()
+    watches: tuple[Watch, ...] = ()
     enable_script_checks: bool = False
     """Of those that are registered over HTTP."""
     session_ttl_ns_min: int = 10 * SECOND_NS
@@ -173,6 +187,11 @@ class AgentConfig:
     http_max_conns_per_client: int = 200
     rpc_max_conns_per_client: int = 100
     """From one address; 0: no limit."""
+    rate_limits: RateLimitConfig = field(default_factory=RateLimitConfig)
+    https_handshake_timeout_ns: int = 5 * SECOND_NS
+    rpc_handshake_timeout_ns: int = 5 * SECOND_NS
+    rpc_client_timeout_ns: int = 60 * SECOND_NS
+    """For another agent's answer, in addition to the wait of a blocking query."""
     gossip_lan: GossipConfig = LAN
     gossip_wan: GossipConfig = WAN
     encrypt: str = field(default="", repr=False)
@@ -209,7 +228,7 @@ class AgentConfig:
         return taken, [name.replace("_ns", "") for name in waiting]  # as Consul's keys are called
 
 
-RELOADED = ("services", "checks", "node_meta", "log_level", "tls")
+RELOADED = ("services", "checks", "node_meta", "log_level", "tls", "rate_limits", "watches")
 """What needs no restart. (Consul has more of it: agent.go, reloadConfigInternal.)"""
 
 

@@ -21,7 +21,7 @@ import logging
 import os
 import signal
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from splitbrain.impl.command_line import BrokenConfig, UsageError, load, with_node_id
@@ -34,6 +34,7 @@ from splitbrain.impl.server.requests import RequestFailed
 from splitbrain.impl.state import StateError
 from splitbrain.impl.storage import Corrupt, DiskFailed
 from splitbrain.impl.tls.settings import BrokenTls, Contexts
+from splitbrain.impl.watches.runner import Watches
 
 if TYPE_CHECKING:
     from splitbrain.impl.simulation.watch import Watch
@@ -69,6 +70,7 @@ class Program:
     """Once it runs."""
     set_log_level: Callable[[str], None] = lambda level: None
     """Of the whole process, which a simulator's agents share."""
+    _watches: Watches = field(init=False, repr=False)
 
     @staticmethod
     def watch() -> Watch:
@@ -107,6 +109,7 @@ class Program:
             log.warning("%s", warning)
         agent = self.agent = self.make(await with_node_id(self.config, ports), ports)
         agent.reload = self.reload
+        self._watches = Watches(agent, ports)
         try:
             # The API first: who polls it learns that the agent is there, and a taken port is told at once.
             api = await serve(agent, ports)
@@ -114,10 +117,12 @@ class Program:
                 names = await dns.serve(agent, ports)
                 try:
                     await agent.start()
+                    self._watches.configure(agent.config.watches)
                     _handle_signals(agent, api)
                     await agent.run()
                 finally:
                     names.close()
+                    await self._watches.close()
             finally:
                 await api.close()
         finally:
@@ -143,6 +148,8 @@ class Program:
             raise RequestFailed(f"the configuration stays as it was: {explain(error)}") from error
         agent.tls = contexts
         agent.config = config
+        agent.limits.configure(config.rate_limits)
+        self._watches.configure(config.watches)
         self.set_log_level(config.log_level)
         log.info("read the configuration again")
         if waiting:

@@ -10,108 +10,49 @@ import os
 import subprocess
 import time
 from collections.abc import Sequence
-from email.message import Message
 from typing import Any
 
-from splitbrain.impl.client import HTTP_FLAGS, Answer, Answered, Client, Silent
+from splitbrain.impl.client import HTTP_FLAGS, TRUE, Answered, Client, Silent
 from splitbrain.impl.command import DONE, NOT_DONE, Command, Flag, Given, WrongCommand, complain, say
-
-WAIT_SECONDS = 600.0
-"""An answer may be held back for so long, and a bit more."""
-RETRY_SECONDS = 5.0
-RETRY_SECONDS_MAX = 180.0
-
-
-def _query(given: Given) -> tuple[str, dict[str, Any]]:
-    """The path to ask, and how. Raises WrongCommand."""
-    kind, service, state = given["type"], given["service"], given["state"]
-    match kind:
-        case "":
-            raise WrongCommand("Watch type must be specified")
-        case "key" if not given["key"]:
-            raise WrongCommand("Must specify a single key to watch")
-        case "key":
-            return f"/v1/kv/{given['key']}", {}
-        case "keyprefix" if not given["prefix"]:
-            raise WrongCommand("Must specify a single prefix to watch")
-        case "keyprefix":
-            return f"/v1/kv/{given['prefix']}", {"recurse": ""}
-        case "services" | "nodes":
-            return f"/v1/catalog/{kind}", {}
-        case "service" if not service:
-            raise WrongCommand("Must specify a single service to watch")
-        case "service":
-            passing = {"true": "1", "1": "1", "t": "1"}.get(given["passingonly"].lower())
-            return f"/v1/health/service/{service}", {"tag": list(given["tag"]), "passing": passing}
-        case "checks" if service and state:
-            raise WrongCommand("Cannot specify service and state")
-        case "checks":
-            return (f"/v1/health/checks/{service}" if service else f"/v1/health/state/{state or 'any'}"), {}
-        case "event":
-            return "/v1/event/list", {"name": given["name"] or None}
-    raise WrongCommand(f"Unsupported watch type: {kind}")
+from splitbrain.impl.watches.plan import WAIT_SECONDS, Cursor, Plan
 
 
 def _watch(given: Given) -> int:
-    path, query = _query(given)
-    client = Client(given)
+    named = {name: given[name] for name in ("type", "key", "prefix", "service", "state", "name")}
+    try:
+        plan = Plan(**named, tag=tuple(given["tag"]), passingonly=given["passingonly"].lower() in TRUE)
+    except ValueError as error:
+        raise WrongCommand(str(error)) from None
+    client, cursor = Client(given), Cursor(plan)
     client.ask("GET", "/v1/status/leader")  # whether there is an agent at all
-    index, before, failures = 0, None, 0
     try:
         while True:
             try:
-                answer = _ask(client, path, index, query)
+                index, body = _ask(client, *cursor.request())
             except (Answered, Silent) as error:
-                failures += 1
                 complain(f"Watch errored: {error}")
-                time.sleep(min(RETRY_SECONDS * failures**2, RETRY_SECONDS_MAX))
+                time.sleep(cursor.backoff_seconds())
                 continue
-            failures = 0
-            known, index = index, answer.index
-            if index == known:
+            if not cursor.advance(index, body):
                 continue
-            if index < known and given["type"] != "event":  # it begins anew
-                index = 0
-            found = _shown(given["type"], answer, known)
-            if known and found == before:
-                continue
-            before = found
             if not given.words:
-                say(json.dumps(found, indent=4, ensure_ascii=False))
+                say(json.dumps(cursor.result, indent=4, ensure_ascii=False))
                 return DONE
-            if not _handled(given.words, given["shell"], found, answer.index):
+            if not _handled(given.words, given["shell"], cursor.result, index):
                 return NOT_DONE
     except KeyboardInterrupt:
         return DONE
 
 
-def _ask(client: Client, path: str, index: int, query: dict[str, Any]) -> Answer:
-    """A key that is not there has an index, too."""
-    waiting = {"index": index, "wait": f"{WAIT_SECONDS:.0f}s"} if index else {}
+def _ask(client: Client, path: str, query: dict[str, Any]) -> tuple[int, bytes]:
+    """The index and the body. A missing key has an index, too."""
     try:
-        return client.send("GET", path, patience=WAIT_SECONDS * 1.2, **query, **waiting)
+        answer = client.send("GET", path, patience=WAIT_SECONDS * 1.2, **query)
     except Answered as error:
         if error.status == 404 and error.index:
-            headers = Message()
-            headers["X-Consul-Index"] = str(error.index)
-            return Answer(headers, b"")
+            return error.index, b""
         raise
-
-
-def _shown(kind: str, answer: Answer, known: int) -> Any:
-    found = answer.json
-    if kind == "key":
-        return {"Session": "", **found[0]} if found else None
-    if kind == "event":
-        numbers = [_number(event["ID"]) for event in found]
-        return found[numbers.index(known) + 1 :] if known in numbers else found
-    return found
-
-
-def _number(id_: str) -> int:
-    """What stands for an event's id where there is an index."""
-    digits = id_.replace("-", "")
-    return int(digits[:16], 16) ^ int(digits[16:], 16)
+    return answer.index, answer.body
 
 
 def _handled(words: Sequence[str], shell: bool, found: Any, index: int) -> bool:

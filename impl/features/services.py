@@ -97,7 +97,7 @@ class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
             self.docker_container_id,
             self.alias_node,
         )
-        if any((*others, self.alias_service)) or self.http.startswith("https:"):
+        if any((*others, self.alias_service)):
             raise _invalid("this agent knows checks by HTTP, TCP, script and TTL alone")
         script = self.args or self.script_args
         if script and not scripts:
@@ -137,6 +137,8 @@ class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
             self.failures_before_warning,
             self.failures_before_critical,
             max(after_ns, DEREGISTER_NS_MIN) if after_ns and service_id else 0,
+            self.tls_skip_verify,
+            self.tls_server_name,
         )
 
 

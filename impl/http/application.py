@@ -27,6 +27,7 @@ Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
 
 log = logging.getLogger("agent.http")
 
+_STATUS = {Code.DENIED: 403, Code.RETRY_ELSEWHERE: 429, Code.RETRY_LATER: 503}
 _EXACT = {path.encode(): route for path, route in ROUTES.items() if not path.endswith("/")}
 _PREFIXES = [(path.encode(), route) for path, route in ROUTES.items() if path.endswith("/")]
 
@@ -61,7 +62,7 @@ class Application:
         except Denied as error:
             response = Response(403, (TEXT,), str(error).encode())
         except RequestFailed as error:
-            response = Response(403 if error.code is Code.DENIED else 500, (TEXT,), str(error).encode())
+            response = Response(_STATUS.get(error.code, 500), (TEXT,), str(error).encode())
         except Exception as error:
             log.exception("%s %s", scope["method"], path.decode("latin-1"))
             response = Response(500, (TEXT,), f"internal error: {type(error).__name__}: {error}".encode())

@@ -210,7 +210,12 @@ async def serve(agent: Agent, ports: Ports) -> HttpServer:
         context = agent.tls.https
         if context is None:
             return _Closed()
-        return TlsProtocol(protocol(), Session(context, server_side=True))
+        made = TlsProtocol(protocol(), Session(context, server_side=True))
+        deadline = loop.call_later(
+            agent.config.https_handshake_timeout_ns / 1e9, lambda: made.transport.abort()
+        )
+        made.opened.add_done_callback(lambda _: deadline.cancel())
+        return made
 
     where, https_port = agent.config.http, agent.config.https_port
     if https_port >= 0 and agent.tls.https is None:

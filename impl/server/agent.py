@@ -7,38 +7,29 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import ssl
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from random import Random
-from typing import TypeVar, cast
+from typing import TypeVar
 from uuid import UUID
 
 from splitbrain.impl.acl.authority import UNLIMITED, Authority
 from splitbrain.impl.addresses import host_port
 from splitbrain.impl.config import AgentConfig, parse_address
-from splitbrain.impl.features import COMMANDS, DUTIES, QUERIES, TABLES
-from splitbrain.impl.features.catalog import NODES
+from splitbrain.impl.features import COMMANDS, DUTIES, TABLES
 from splitbrain.impl.features.cluster import CLUSTER, cluster
 from splitbrain.impl.features.coordinate import keep_telling
 from splitbrain.impl.features.events import Heard
-from splitbrain.impl.features.kv import PAIRS
-from splitbrain.impl.features.operator import health_of, tolerance
-from splitbrain.impl.features.usage import usage
 from splitbrain.impl.gossip import Coordinate, Gossip, Member, UserEvent
-from splitbrain.impl.guests import Guests
-from splitbrain.impl.ports import Address, Listener, Ports, Timer
+from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.raft import Config as RaftConfig
-from splitbrain.impl.raft import Raft, Role, decode_message
-from splitbrain.impl.raft.membership import ERA, recoveries
-from splitbrain.impl.raft.messages import AppendReply
+from splitbrain.impl.raft import Raft
 from splitbrain.impl.samples import Samples
-from splitbrain.impl.server import bootstrap, membership
+from splitbrain.impl.server import telemetry
 from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.server.bootstrap import Founder
 from splitbrain.impl.server.driver import Driver
-from splitbrain.impl.server.frames import GARBLED, RAFT, RPC, Frames
 from splitbrain.impl.server.guard import Guard
 from splitbrain.impl.server.joining import join_configured, look_up
 from splitbrain.impl.server.keyring import PoolKeys
@@ -47,51 +38,25 @@ from splitbrain.impl.server.links import Links
 from splitbrain.impl.server.local import Local
 from splitbrain.impl.server.membership import Membership
 from splitbrain.impl.server.pool import Pool
+from splitbrain.impl.server.rate_limits import RateLimits
 from splitbrain.impl.server.recovery import recover
 from splitbrain.impl.server.requests import DEFAULT, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.routing import Router
-from splitbrain.impl.server.rpc import Servant
-from splitbrain.impl.server.rpc_tls import TLS, RpcNetwork, is_server
+from splitbrain.impl.server.rpc_tls import RpcNetwork
+from splitbrain.impl.server.server_port import BETWEEN_SERVERS, ServerPort
 from splitbrain.impl.server.servers import ServerList, lan_tags, objections, server_info
 from splitbrain.impl.server.wan import Wan
 from splitbrain.impl.state import StateMachine
-from splitbrain.impl.state.requests import decoder_of
 from splitbrain.impl.storage import Storage
 from splitbrain.impl.tls.settings import Contexts
-from splitbrain.impl.tls.stream import Session, TlsTransport
-from splitbrain.impl.tls.stream import explain as explain_tls
-from splitbrain.impl.version import VERSION
-
-SECOND_NS = 1_000_000_000
-
-FIRST_BYTE_TIMEOUT_NS = 5 * SECOND_NS
-"""Whoever connects to the server port says what for within this (Consul: rpc.go, HandshakeTimeout)."""
-
-TERM_STEP_MAX = 2**24
-"""No cluster has so many elections. One message with the last number there is would else end them all."""
-
-ERA_STEP_MAX = 64
-"""No cluster is recovered so often while a server is away, or before one joins."""
-
-UNFINISHED_BYTES_MAX = 256 * 1024 * 1024
-"""Of frames that have not come whole, on all connections: whoever sends more of them loses his."""
 
 Result = TypeVar("Result")
-
-MUCH_UNFINISHED = 1024 * 1024
-"""Less of a frame is not worth looking at the others'."""
 
 log = logging.getLogger("agent")
 
 
 async def _nothing_to_read() -> Sequence[str]:
     return ()
-
-
-_BETWEEN_SERVERS = (*bootstrap.REQUESTS, *membership.REQUESTS)
-
-_decode_request = decoder_of((*COMMANDS, *QUERIES)).decode
-_decode_servers_request = decoder_of((*COMMANDS, *QUERIES, *_BETWEEN_SERVERS)).decode
 
 
 class Agent:
@@ -125,6 +90,7 @@ class Agent:
         to_servers = replace(ports, network=network)
         self._router = Router(config, to_servers, self._servers, self._address_of)
         self._links = Links(to_servers, self._address_of)
+        self.limits = RateLimits(config.rate_limits, ports.clock)
         self.tokens = AgentTokens(config.acl, ports.disk)
         self._pool = Pool(
             gossip(
@@ -146,7 +112,7 @@ class Agent:
         """On a server, unless it is told to know no other datacenters."""
         self._guard = None
         if config.acl.enabled:
-            self._guard = Guard(config, ports, self.tokens, self.request, _BETWEEN_SERVERS)
+            self._guard = Guard(config, ports, self.tokens, self.request, BETWEEN_SERVERS)
             self._router.guard = self._guard
         self._pool.gossip.objections = lambda news: objections(news, self.members(), config.datacenter)
         self.local = Local(config, ports, self.request, self.members, self.tokens)
@@ -158,9 +124,7 @@ class Agent:
         self._membership: Membership | None = None
         self._leadership: Leadership | None = None
         self._tasks: list[asyncio.Task[None]] = []
-        self._listener: Listener | None = None
-        self._connections: dict[Frames, None] = {}
-        self.guests = Guests(config.rpc_max_conns_per_client)
+        self._server_port: ServerPort | None = None
         self._samples = Samples()
         self._stopped = asyncio.Event()
         self._failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -222,9 +186,8 @@ class Agent:
         if self._guard is not None:
             self._guard.serve(machine.store)
             duties = (*DUTIES, self._guard.keep_tokens)
-        self._listener = await ports.network.listen(
-            lambda: _ServerConnection(self), (config.bind_addr, config.server_port)
-        )
+        self._server_port = ServerPort(config, ports, lambda: self.tls, self._driver, self._answer)
+        await self._server_port.open()
         self._membership = Membership(config, ports, self._driver, founder, self._router, self.members)
         self._leadership = Leadership(
             self._driver, ports.clock, self.members, (self._membership.reconcile, *duties)
@@ -286,10 +249,8 @@ class Agent:
             task.cancel()
         if self._leadership is not None:
             self._leadership.close()
-        if self._listener is not None:
-            self._listener.close()
-        for connection in list(self._connections):
-            connection.abort()
+        if self._server_port is not None:
+            self._server_port.close()
         self.local.close()
         for pool in self._pools():
             pool.close()
@@ -325,7 +286,15 @@ class Agent:
 
     async def request(self, request: Request[Result], options: Options = DEFAULT) -> Reply[Result]:
         """Answer it, from here or wherever the answer is. Raises RequestFailed."""
+        self.limits.admit_own(request)
+        if self._driver is not None:
+            self.limits.admit(request, self._driver.core.role)
         return await self._router.request(request, options)
+
+    async def _answer(self, request: Request[Result], options: Options, forwarded: bool) -> Reply[Result]:
+        """Answer another agent's call. Raises RequestFailed."""
+        self.limits.admit(request, self._router.core.role)
+        return await self._router.answer(request, options, forwarded)
 
     async def authority(self, token: str) -> Authority:
         """What whoever has the token may do. Raises RequestFailed."""
@@ -455,35 +424,6 @@ class Agent:
 
     # --- For the metrics
 
-    def stats(self) -> dict[str, dict[str, str]]:
-        """Figures for people, in groups, as Consul's `/v1/agent/self` has them."""
-        groups = {
-            "agent": {"checks": str(len(self.local.checks)), "services": str(len(self.local.services))},
-            "build": {"prerelease": "", "revision": "", "version": VERSION},
-            "consul": {"server": str(self.config.server).lower(), "known_datacenters": "1"},
-            "serf_lan": {"members": str(len(self.members()))},
-        }
-        if self.wan is not None:
-            groups["consul"]["known_datacenters"] = str(1 + len(self._router.datacenters()))
-            groups["serf_wan"] = {"members": str(len(self.wan.members()))}
-        if self._driver is not None:
-            core = self._driver.core
-            leader = None if core.leader is None else self._address_of(core.leader)
-            groups["consul"] |= {
-                "leader": str(core.role is Role.LEADER).lower(),
-                "leader_addr": "" if leader is None else f"{leader[0]}:{leader[1]}",
-            }
-            groups["raft"] = {
-                "state": core.role.value.capitalize(),
-                "term": str(core.term),
-                "last_log_index": str(core.last_index),
-                "commit_index": str(core.commit_index),
-                "applied_index": str(core.applied_index),
-                "num_peers": str(max(0, len(core.configuration.voters) - 1)),
-                "last_snapshot_index": str(core.snapshot_index()),
-            }
-        return groups
-
     @property
     def samples(self) -> Samples:
         """What was measured since the start."""
@@ -494,177 +434,11 @@ class Agent:
     def now_ns(self) -> int:
         return self._ports.clock.monotonic_ns()
 
+    def stats(self) -> dict[str, dict[str, str]]:
+        return telemetry.stats(self, self._router, self._driver)
+
     def gauges(self) -> dict[str, float]:
-        """Present values, named as Consul names them where it has them."""
-        roles = [member.tags.get("role") for member in self.members() if member.status == "alive"]
-        gauges = {
-            "consul.members.clients": float(roles.count("node")),
-            "consul.members.servers": float(roles.count("consul")),
-        }
-        if self._driver is not None:
-            core, store = self._driver.core, self._driver.machine.store
-            leads = core.role is Role.LEADER
-            counted = usage(store)
-            gauges |= {
-                "consul.raft.term": float(core.term),
-                "consul.raft.commit_index": float(core.commit_index),
-                "consul.raft.applied_index": float(core.applied_index),
-                "consul.raft.last_index": float(core.last_index),
-                "consul.server.isLeader": float(leads),
-                "consul.state.nodes": float(len(store[NODES])),
-                "consul.state.services": float(counted.services),
-                "consul.state.service_instances": float(counted.service_instances),
-                "consul.state.billable_service_instances": float(counted.billable_service_instances),
-                "consul.state.kv_entries": float(len(store[PAIRS])),
-                "consul.session_ttl.active": float(len(self._driver.signs)),
-            }
-            if leads:
-                servers = health_of(self._router)
-                gauges["consul.autopilot.healthy"] = float(all(one.healthy for one in servers))
-                gauges["consul.autopilot.failure_tolerance"] = float(tolerance(servers))
-        return gauges
+        return telemetry.gauges(self, self._router, self._driver)
 
     def counters(self) -> dict[str, int]:
-        """What has happened since the start."""
-        counters = {"consul.rpc.request": self._router.requests}
-        if self._driver is not None:
-            counts = self._driver.counts
-            counters |= {
-                "consul.raft.apply": counts.proposals,
-                "consul.raft.state.leader": counts.elections_won,
-                "consul.raft.leader.changes": counts.leader_changes,
-                "consul.raft.disk.syncs": counts.syncs,
-                "consul.raft.messages.sent": counts.messages_sent,
-                "consul.raft.messages.received": counts.messages_received,
-                "consul.raft.snapshots": counts.snapshots,
-            }
-        return counters
-
-    # --- The server port
-
-    def connection_made(self, connection: Frames) -> Timer:
-        """Somebody has connected, and has until the timer fires to say what for."""
-        self._connections[connection] = None
-        clock = self._ports.clock
-        return clock.call_at(clock.monotonic_ns() + FIRST_BYTE_TIMEOUT_NS, connection.abort)
-
-    def connection_opened(self, connection: Frames, kind: int) -> None:
-        """Another agent has said what its connection is for."""
-        is_server = self._may_be_server(connection)
-        if kind == RAFT and not is_server:
-            connection.reject("its certificate is not that of a server of this datacenter")
-        elif kind == RAFT:
-            connection.received = lambda frame: self._raft_message(connection, frame)
-        elif kind == RPC:
-            decode = _decode_servers_request if is_server else _decode_request
-            Servant(connection, decode, self._router.answer)
-        else:
-            connection.reject(f"first byte {kind}: expected {RPC} (RPC) or {RAFT} (Raft)")
-
-    def _may_be_server(self, connection: Frames) -> bool:
-        """Whoever has any certificate could otherwise be elected, or say with whom the cluster begins."""
-        if not (self.tls.rpc_demanded and self.tls.names_demanded):
-            return True
-        session = connection.session if isinstance(connection, _ServerConnection) else None
-        return session is not None and is_server(session, self.config.datacenter, self.config.dns.domain)
-
-    def connection_closed(self, connection: Frames) -> None:
-        self._connections.pop(connection, None)
-
-    def connection_waits(self) -> bool:
-        """Whether there is room for more of frames that have not come whole."""
-        return sum(connection.unfinished_bytes for connection in self._connections) <= UNFINISHED_BYTES_MAX
-
-    def _raft_message(self, connection: Frames, frame: bytes) -> None:
-        assert self._driver is not None
-        try:
-            message = decode_message(frame)
-        except GARBLED as error:
-            connection.reject(f"not a Raft message: {error}")
-            return
-        term_max = self._driver.core.term + TERM_STEP_MAX
-        if message.term > term_max and not _begins_an_era(message.term, self._driver.core.term):
-            if self._driver.core.configuration.get(message.source) is None:
-                connection.reject(f"its term is {message.term}, and ours {self._driver.core.term}")
-                return
-            # A step towards it: a server that such messages have brought far ahead is to be one of us again.
-            log.warning("%s has term %d, and we %d", message.source, message.term, self._driver.core.term)
-            message = AppendReply(message.source, message.target, term_max, rejected=True, index=0)
-        self._driver.receive(message)
-
-
-def _begins_an_era(term: int, own_term: int) -> bool:
-    """Whether an operator's recoveries can have brought another server so far ahead."""
-    far = recoveries(term) - recoveries(own_term)
-    return term // ERA != own_term // ERA and far <= ERA_STEP_MAX and term % ERA <= ERA // 2
-
-
-class _ServerConnection(Frames):
-    """A connection that another agent opened."""
-
-    def __init__(self, agent: Agent) -> None:
-        super().__init__()
-        self._agent = agent
-        self._deadline: Timer | None = None
-        self._guest: str | None = None
-        """The other agent's address, as long as it counts."""
-        self.session: Session | None = None
-        """If it speaks TLS."""
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        super().connection_made(transport)
-        self._deadline = self._agent.connection_made(self)
-        address = self.peer.rpartition(":")[0]
-        if self._agent.guests.admit(address):
-            self._guest = address
-        else:
-            self.reject("its address has as many as it may have")
-
-    def opened(self, kind: int) -> None:
-        if self._deadline is not None:
-            self._deadline.cancel()
-        self._agent.connection_opened(self, kind)
-
-    def data_received(self, data: bytes) -> None:
-        if self.kind is None and self.session is None:
-            if data[0] == TLS:
-                self._begin_tls()
-                data = data[1:]
-            elif self._agent.tls.rpc_demanded:
-                self.reject("it does not speak TLS, as verify_incoming demands")
-        if self.session is not None and self._transport is not None:
-            data = self._decrypted(self.session, data)
-        if not data or self._transport is None:
-            return
-        super().data_received(data)
-        if self.unfinished_bytes > MUCH_UNFINISHED and not self._agent.connection_waits():
-            self.reject(f"{self.unfinished_bytes} bytes of a frame have come, and there are too many such")
-
-    def _begin_tls(self) -> None:
-        context = self._agent.tls.rpc_in
-        if context is None:
-            self.reject("it speaks TLS, and this agent has no certificate (tls.internal_rpc.cert_file)")
-        elif self._transport is not None:
-            self.session = Session(context, server_side=True)
-            self._transport = TlsTransport(self._transport, self.session)
-
-    def _decrypted(self, session: Session, data: bytes) -> bytes:
-        transport = cast(TlsTransport, self._transport)
-        try:
-            return session.receive(data)
-        except ssl.SSLError as error:
-            transport.flush()  # an alert says why
-            transport.beneath.close()
-            self._transport = None
-            log.warning("closed the connection with %s: %s", self.peer, explain_tls(error))
-            return b""
-        finally:
-            transport.flush()
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        super().connection_lost(exc)
-        if self._deadline is not None:
-            self._deadline.cancel()
-        if self._guest is not None:
-            self._agent.guests.leave(self._guest)
-        self._agent.connection_closed(self)
+        return telemetry.counters(self._router, self._driver) | self.limits.counters

@@ -3,7 +3,7 @@
 A check is passing, warning or critical, with words for it. It is asked at intervals, or says so itself in
 time (TTL).
 
-    HTTP     2xx passes, 429 warns
+    HTTP(S)  2xx passes, 429 warns
     TCP      whoever accepts a connection passes
     script   exit status 0 passes, 1 warns; only where the agent allows scripts
 
@@ -18,7 +18,9 @@ import ipaddress
 import os
 import signal
 import socket
-from collections.abc import Mapping
+import ssl
+from collections.abc import Mapping, Sequence
+from functools import cache
 from typing import cast
 from urllib.parse import urlsplit
 
@@ -27,6 +29,7 @@ import msgspec
 
 from splitbrain.impl.features.catalog import CRITICAL, PASSING, WARNING
 from splitbrain.impl.ports import Address, Ports
+from splitbrain.impl.tls.stream import Session, TlsProtocol
 
 SECOND_NS = 1_000_000_000
 TIMEOUT_NS = 10 * SECOND_NS
@@ -61,6 +64,8 @@ class Probe(msgspec.Struct, frozen=True):
     failures_before_critical: int = 0
     deregister_after_ns: int = 0
     """The service goes if it is critical for so long; 0: it stays."""
+    tls_skip_verify: bool = False
+    tls_server_name: str = ""
 
     @property
     def type(self) -> str:
@@ -83,15 +88,32 @@ async def ask(probe: Probe, ports: Ports) -> Finding:
 
 async def _ask_http(probe: Probe, ports: Ports) -> Finding:
     url = urlsplit(probe.http)
-    host, port = url.hostname or "", url.port or 80
+    secure = url.scheme == "https"
+    host, port = url.hostname or "", url.port or (443 if secure else 80)
     answer = _Answer(_request(probe, url.netloc, f"{url.path or '/'}{'?' if url.query else ''}{url.query}"))
-    transport = await ports.network.connect(lambda: answer, await _address(host, port))
+    tls = None
+    if secure:
+        context = _tls_context(verify=not probe.tls_skip_verify)
+        session = Session(context, server_side=False, server_name=probe.tls_server_name or host)
+        tls = TlsProtocol(answer, session, greeting=b"")
+    transport = await ports.network.connect(lambda: tls or answer, await _address(host, port))
     try:
+        if tls is not None:
+            await tls.opened
         status, text = await answer.done
     finally:
         transport.abort()
     output = f"HTTP {probe.method} {probe.http}: {status} Output: {text}"
     return PASSING if 200 <= status < 300 else WARNING if status == 429 else CRITICAL, output
+
+
+@cache
+def _tls_context(*, verify: bool) -> ssl.SSLContext:
+    """Trusts the system's authorities."""
+    context = ssl.create_default_context()
+    if not verify:
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    return context
 
 
 def _request(probe: Probe, host: str, path: str) -> bytes:
@@ -160,15 +182,26 @@ async def _address(host: str, port: int) -> Address:
 
 
 async def _run_script(probe: Probe, ports: Ports) -> Finding:
+    code, output = await run_program(probe.script)
+    return {0: PASSING, 1: WARNING}.get(code, CRITICAL), output
+
+
+async def run_program(arguments: Sequence[str], stdin: bytes = b"", **variables: str) -> tuple[int, str]:
+    """Returns the exit status and the end of the output. Cancelling kills the program. Raises OSError."""
     transport, run = await asyncio.get_running_loop().subprocess_exec(
         _Run,
-        *probe.script,
-        stdin=asyncio.subprocess.DEVNULL,
+        *arguments,
+        env=os.environ | variables,
+        stdin=asyncio.subprocess.PIPE if stdin else asyncio.subprocess.DEVNULL,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.STDOUT,
         start_new_session=True,
     )
     try:
+        pipe = cast(asyncio.WriteTransport | None, transport.get_pipe_transport(0))
+        if pipe is not None and not pipe.is_closing():
+            pipe.write(stdin)
+            pipe.close()
         await asyncio.shield(run.over)
     finally:
         if not run.over.done():
@@ -176,8 +209,8 @@ async def _run_script(probe: Probe, ports: Ports) -> Finding:
                 os.killpg(transport.get_pid(), signal.SIGKILL)  # with all that it has started
             transport.close()
             await asyncio.wait([run.over], timeout=END_SECONDS)
-    status = {0: PASSING, 1: WARNING}.get(transport.get_returncode() or 0, CRITICAL)
-    return status, run.output.decode(errors="replace")
+    transport.close()
+    return transport.get_returncode() or 0, run.output.decode(errors="replace")
 
 
 class _Run(asyncio.SubprocessProtocol):

@@ -19,6 +19,8 @@ Rules (Consul: agent/consul/rpc.go, canRetry)
    waits until the connection breaks.)
 7. Another datacenter answers as if it were asked there, its hold timeout included. Each of its servers is
    asked once: if none answers, it is lost, and that is no reason to wait. (Consul's forwardDC asks one.)
+8. Within the hold timeout, a client agent takes a rate-limited request to another server, and a follower
+   repeats a write that the leader's limit has refused.
 """
 
 from __future__ import annotations
@@ -61,8 +63,6 @@ NO_LEADER = "No cluster leader"
 NO_SERVERS = "No known Consul servers"
 NO_PATH = "No path to datacenter"
 NOBODY_THERE = "Remote DC has no server currently reachable"
-CALL_TIMEOUT_NS = 60_000_000_000
-"""For the answer of another agent, on top of what a blocking query may wait (Consul: RPCClientTimeout)."""
 
 RETRY_FRACTION = 16
 """Of the hold timeout: the longest pause between two tries (Consul: structs.JitterFraction)."""
@@ -160,7 +160,9 @@ class Router:
 
     async def ask(self, address: Address, inquiry: Inquiry[Result]) -> Result:
         """What a server knows of itself. Raises Unreachable, ConnectionLost or RequestFailed."""
-        reply: Reply[Result] = await self._clients.call(address, inquiry, DEFAULT, True, CALL_TIMEOUT_NS)
+        reply: Reply[Result] = await self._clients.call(
+            address, inquiry, DEFAULT, True, self._config.rpc_client_timeout_ns
+        )
         return reply.result
 
     async def _hold(self, request: Request[Result], options: Options) -> Reply[Result]:
@@ -379,7 +381,7 @@ class Router:
         self, address: Address, request: Request[Result], options: Options, forwarded: bool, term: int = 0
     ) -> Reply[Result]:
         """One try at another server, as leader of a term if one is given."""
-        timeout_ns = CALL_TIMEOUT_NS + wait_ns_max(request, options)
+        timeout_ns = self._config.rpc_client_timeout_ns + wait_ns_max(request, options)
         try:
             return await self._clients.call(address, request, options, forwarded, timeout_ns, term)
         except Unreachable as error:
@@ -391,6 +393,7 @@ class Router:
             raise _Silent(text) from error
         except RequestFailed as error:
             text = f"rpc error making call: {error}"
-            if error.may_be_tried_again:
+            limited = Code.RETRY_LATER if forwarded else Code.RETRY_ELSEWHERE
+            if error.may_be_tried_again or error.code is limited:
                 raise _TryAgain(text, error.code) from error
             raise RequestFailed(text, error.code) from error

@@ -26,9 +26,6 @@ ADDRESSES = "127.0.0."
 """Of the page's servers. Here they are others each time, since the ports are always the same."""
 
 BLOCK = re.compile(r"^```sh\n(.*?)^```\n(?:\n```text\n(.*?)^```\n)?", re.M | re.S)
-"""Commands, and then perhaps what they say."""
-
-BLOCK = re.compile(r"^```sh\n(.*?)^```\n(?:\n```text\n(.*?)^```\n)?", re.M | re.S)
 """Commands, and perhaps what they say."""
 
 END = "--- end of a block ---"

@@ -18,12 +18,11 @@ from splitbrain.impl.features.txn import Operation, Transaction
 from splitbrain.impl.gossip import wire
 from splitbrain.impl.raft import AppendEntries, Configuration, Server, encode_message
 from splitbrain.impl.raft.messages import VoteReply
-from splitbrain.impl.server import agent as agent_module
-from splitbrain.impl.server import rpc
-from splitbrain.impl.server.agent import TERM_STEP_MAX
+from splitbrain.impl.server import rpc, server_port
 from splitbrain.impl.server.bootstrap import Ballot, Begin, Promise
 from splitbrain.impl.server.frames import RAFT, RPC, Frames
 from splitbrain.impl.server.requests import DEFAULT, Code, RequestFailed
+from splitbrain.impl.server.server_port import TERM_STEP_MAX
 
 pytestmark = pytest.mark.anyio
 
@@ -97,18 +96,15 @@ async def test_who_hangs_up_at_once_harms_nothing(cluster: Any, caplog: pytest.L
         assert not [record for record in caplog.records if record.exc_info]
 
 
-async def test_who_never_says_what_he_came_for_is_sent_away(
-    cluster: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(agent_module, "FIRST_BYTE_TIMEOUT_NS", 50_000_000)
-    async with cluster(1) as c:
+async def test_who_never_says_what_he_came_for_is_sent_away(cluster: Any) -> None:
+    async with cluster(1, rpc_handshake_timeout_ns=50_000_000) as c:
         server = await c.leader()
         reader, writer = await asyncio.open_connection(server.host, SERVER_PORT)
         async with asyncio.timeout(5):
             with contextlib.suppress(ConnectionResetError):
                 assert await reader.read() == b""
         writer.close()
-        assert not server.agent._connections
+        assert not server.agent._server_port.connections
 
 
 async def test_one_agent_cannot_take_all_connections(cluster: Any) -> None:
@@ -290,7 +286,7 @@ async def test_an_address_that_cannot_be_reached_from_here_harms_nothing(cluster
 async def test_frames_that_never_end_cost_a_bounded_memory(
     cluster: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(agent_module, "UNFINISHED_BYTES_MAX", 8_000_000)
+    monkeypatch.setattr(server_port, "UNFINISHED_BYTES_MAX", 8_000_000)
     async with cluster(1) as c:
         server = await c.leader()
         begun = bytes((RPC,)) + struct.pack(">I", 2**26) + bytes(3_000_000)
@@ -302,7 +298,7 @@ async def test_frames_that_never_end_cost_a_bounded_memory(
                 await writer.drain()
             writers.append(writer)
         await asyncio.sleep(0.2)
-        assert sum(one.unfinished_bytes for one in server.agent._connections) <= 11_000_000
+        assert sum(one.unfinished_bytes for one in server.agent._server_port.connections) <= 11_000_000
         assert await server.put("key", b"value")
         for writer in writers:
             writer.close()

@@ -1,0 +1,198 @@
+"""The server port: accepts other agents' connections, for RPC or for Raft, with or without TLS."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import ssl
+from collections.abc import Callable
+from typing import cast
+
+from splitbrain.impl.config import AgentConfig
+from splitbrain.impl.features import COMMANDS, QUERIES
+from splitbrain.impl.guests import Guests
+from splitbrain.impl.ports import Listener, Ports, Timer
+from splitbrain.impl.raft import decode_message
+from splitbrain.impl.raft.membership import ERA, recoveries
+from splitbrain.impl.raft.messages import AppendReply
+from splitbrain.impl.server import bootstrap, membership
+from splitbrain.impl.server.driver import Driver
+from splitbrain.impl.server.frames import GARBLED, RAFT, RPC, Frames
+from splitbrain.impl.server.rpc import Answerer, Servant
+from splitbrain.impl.server.rpc_tls import TLS, is_server
+from splitbrain.impl.state.requests import decoder_of
+from splitbrain.impl.tls.settings import Contexts
+from splitbrain.impl.tls.stream import Session, TlsTransport
+from splitbrain.impl.tls.stream import explain as explain_tls
+
+TERM_STEP_MAX = 2**24
+"""How far one message can raise the term. A message with the largest term would prevent all elections."""
+
+ERA_STEP_MAX = 64
+"""No cluster is recovered so often while a server is away, or before one joins."""
+
+UNFINISHED_BYTES_MAX = 256 * 1024 * 1024
+"""For incomplete frames on all connections together. The connection that exceeds it is closed."""
+
+MUCH_UNFINISHED = 1024 * 1024
+"""The total is checked only when one connection has buffered more than this."""
+
+BETWEEN_SERVERS = (*bootstrap.REQUESTS, *membership.REQUESTS)
+"""Requests that client agents may not send."""
+
+_decode_request = decoder_of((*COMMANDS, *QUERIES)).decode
+_decode_servers_request = decoder_of((*COMMANDS, *QUERIES, *BETWEEN_SERVERS)).decode
+
+log = logging.getLogger("agent")
+
+
+class ServerPort:
+    """The listener and its connections. `tls` returns the current certificates, which a reload replaces."""
+
+    def __init__(
+        self, config: AgentConfig, ports: Ports, tls: Callable[[], Contexts], driver: Driver, answer: Answerer
+    ) -> None:
+        self.tls = tls
+        self.guests = Guests(config.rpc_max_conns_per_client)
+        self.connections: dict[Frames, None] = {}
+        self._config = config
+        self._ports = ports
+        self._driver = driver
+        self._answer = answer
+        self._listener: Listener | None = None
+
+    async def open(self) -> None:
+        """Raises OSError if the port is taken."""
+        address = (self._config.bind_addr, self._config.server_port)
+        self._listener = await self._ports.network.listen(lambda: _Connection(self), address)
+
+    def close(self) -> None:
+        if self._listener is not None:
+            self._listener.close()
+        for connection in list(self.connections):
+            connection.abort()
+
+    def connection_made(self, connection: _Connection) -> Timer:
+        """Returns the timer that closes the connection unless the handshake ends first."""
+        self.connections[connection] = None
+        clock = self._ports.clock
+        return clock.call_at(clock.monotonic_ns() + self._config.rpc_handshake_timeout_ns, connection.abort)
+
+    def connection_opened(self, connection: _Connection, kind: int) -> None:
+        """Another agent has said what its connection is for."""
+        is_server = self._may_be_server(connection)
+        if kind == RAFT and not is_server:
+            connection.reject("its certificate is not that of a server of this datacenter")
+        elif kind == RAFT:
+            connection.received = lambda frame: self._raft_message(connection, frame)
+        elif kind == RPC:
+            decode = _decode_servers_request if is_server else _decode_request
+            Servant(connection, decode, self._answer)
+        else:
+            connection.reject(f"first byte {kind}: expected {RPC} (RPC) or {RAFT} (Raft)")
+
+    def _may_be_server(self, connection: _Connection) -> bool:
+        """A client agent's certificate must not be enough for Raft or for the bootstrap."""
+        if not (self.tls().rpc_demanded and self.tls().names_demanded):
+            return True
+        session = connection.session
+        return session is not None and is_server(session, self._config.datacenter, self._config.dns.domain)
+
+    def connection_closed(self, connection: _Connection) -> None:
+        self.connections.pop(connection, None)
+
+    def has_buffer_space(self) -> bool:
+        return sum(connection.unfinished_bytes for connection in self.connections) <= UNFINISHED_BYTES_MAX
+
+    def _raft_message(self, connection: _Connection, frame: bytes) -> None:
+        try:
+            message = decode_message(frame)
+        except GARBLED as error:
+            connection.reject(f"not a Raft message: {error}")
+            return
+        term_max = self._driver.core.term + TERM_STEP_MAX
+        if message.term > term_max and not _begins_an_era(message.term, self._driver.core.term):
+            if self._driver.core.configuration.get(message.source) is None:
+                connection.reject(f"its term is {message.term}, and ours {self._driver.core.term}")
+                return
+            # A step towards it: a server that such messages have brought far ahead is to be one of us again.
+            log.warning("%s has term %d, and we %d", message.source, message.term, self._driver.core.term)
+            message = AppendReply(message.source, message.target, term_max, rejected=True, index=0)
+        self._driver.receive(message)
+
+
+def _begins_an_era(term: int, own_term: int) -> bool:
+    """Whether an operator's recoveries can have brought another server so far ahead."""
+    far = recoveries(term) - recoveries(own_term)
+    return term // ERA != own_term // ERA and far <= ERA_STEP_MAX and term % ERA <= ERA // 2
+
+
+class _Connection(Frames):
+    """A connection that another agent opened."""
+
+    def __init__(self, port: ServerPort) -> None:
+        super().__init__()
+        self._port = port
+        self._deadline: Timer | None = None
+        self._guest: str | None = None
+        """The other agent's address, as long as it counts."""
+        self.session: Session | None = None
+        """If it speaks TLS."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        super().connection_made(transport)
+        self._deadline = self._port.connection_made(self)
+        address = self.peer.rpartition(":")[0]
+        if self._port.guests.admit(address):
+            self._guest = address
+        else:
+            self.reject("its address has as many as it may have")
+
+    def opened(self, kind: int) -> None:
+        if self._deadline is not None:
+            self._deadline.cancel()
+        self._port.connection_opened(self, kind)
+
+    def data_received(self, data: bytes) -> None:
+        if self.kind is None and self.session is None:
+            if data[0] == TLS:
+                self._begin_tls()
+                data = data[1:]
+            elif self._port.tls().rpc_demanded:
+                self.reject("it does not speak TLS, as verify_incoming demands")
+        if self.session is not None and self._transport is not None:
+            data = self._decrypted(self.session, data)
+        if not data or self._transport is None:
+            return
+        super().data_received(data)
+        if self.unfinished_bytes > MUCH_UNFINISHED and not self._port.has_buffer_space():
+            self.reject(f"{self.unfinished_bytes} bytes of a frame have come, and there are too many such")
+
+    def _begin_tls(self) -> None:
+        context = self._port.tls().rpc_in
+        if context is None:
+            self.reject("it speaks TLS, and this agent has no certificate (tls.internal_rpc.cert_file)")
+        elif self._transport is not None:
+            self.session = Session(context, server_side=True)
+            self._transport = TlsTransport(self._transport, self.session)
+
+    def _decrypted(self, session: Session, data: bytes) -> bytes:
+        transport = cast(TlsTransport, self._transport)
+        try:
+            return session.receive(data)
+        except ssl.SSLError as error:
+            transport.flush()  # an alert says why
+            transport.beneath.close()
+            self._transport = None
+            log.warning("closed the connection with %s: %s", self.peer, explain_tls(error))
+            return b""
+        finally:
+            transport.flush()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        super().connection_lost(exc)
+        if self._deadline is not None:
+            self._deadline.cancel()
+        if self._guest is not None:
+            self._port.guests.leave(self._guest)
+        self._port.connection_closed(self)

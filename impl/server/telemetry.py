@@ -1,0 +1,91 @@
+"""An agent's statistics and metrics, under Consul's names. A client agent has no `driver`."""
+
+from __future__ import annotations
+
+from splitbrain.impl.features.catalog import NODES
+from splitbrain.impl.features.kv import PAIRS
+from splitbrain.impl.features.operator import health_of, tolerance
+from splitbrain.impl.features.usage import usage
+from splitbrain.impl.http.exchange import Agent
+from splitbrain.impl.raft import Role
+from splitbrain.impl.server.driver import Driver
+from splitbrain.impl.server.routing import Router
+from splitbrain.impl.version import VERSION
+
+
+def stats(agent: Agent, router: Router, driver: Driver | None) -> dict[str, dict[str, str]]:
+    """Figures for people, in groups, as Consul's `/v1/agent/self` has them."""
+    groups = {
+        "agent": {"checks": str(len(agent.local.checks)), "services": str(len(agent.local.services))},
+        "build": {"prerelease": "", "revision": "", "version": VERSION},
+        "consul": {"server": str(agent.config.server).lower(), "known_datacenters": "1"},
+        "serf_lan": {"members": str(len(agent.members()))},
+    }
+    if agent.wan is not None:
+        groups["consul"]["known_datacenters"] = str(1 + len(router.datacenters()))
+        groups["serf_wan"] = {"members": str(len(agent.wan.members()))}
+    if driver is not None:
+        core = driver.core
+        leader = None if core.leader is None else router.address_of(core.leader)
+        groups["consul"] |= {
+            "leader": str(core.role is Role.LEADER).lower(),
+            "leader_addr": "" if leader is None else f"{leader[0]}:{leader[1]}",
+        }
+        groups["raft"] = {
+            "state": core.role.value.capitalize(),
+            "term": str(core.term),
+            "last_log_index": str(core.last_index),
+            "commit_index": str(core.commit_index),
+            "applied_index": str(core.applied_index),
+            "num_peers": str(max(0, len(core.configuration.voters) - 1)),
+            "last_snapshot_index": str(core.snapshot_index()),
+        }
+    return groups
+
+
+def gauges(agent: Agent, router: Router, driver: Driver | None) -> dict[str, float]:
+    """Present values, named as Consul names them where it has them."""
+    roles = [member.tags.get("role") for member in agent.members() if member.status == "alive"]
+    gauges = {
+        "consul.members.clients": float(roles.count("node")),
+        "consul.members.servers": float(roles.count("consul")),
+    }
+    if driver is not None:
+        core, store = driver.core, driver.machine.store
+        leads = core.role is Role.LEADER
+        counted = usage(store)
+        gauges |= {
+            "consul.raft.term": float(core.term),
+            "consul.raft.commit_index": float(core.commit_index),
+            "consul.raft.applied_index": float(core.applied_index),
+            "consul.raft.last_index": float(core.last_index),
+            "consul.server.isLeader": float(leads),
+            "consul.state.nodes": float(len(store[NODES])),
+            "consul.state.services": float(counted.services),
+            "consul.state.service_instances": float(counted.service_instances),
+            "consul.state.billable_service_instances": float(counted.billable_service_instances),
+            "consul.state.kv_entries": float(len(store[PAIRS])),
+            "consul.session_ttl.active": float(len(driver.signs)),
+        }
+        if leads:
+            servers = health_of(router)
+            gauges["consul.autopilot.healthy"] = float(all(one.healthy for one in servers))
+            gauges["consul.autopilot.failure_tolerance"] = float(tolerance(servers))
+    return gauges
+
+
+def counters(router: Router, driver: Driver | None) -> dict[str, int]:
+    """What has happened since the start."""
+    counters = {"consul.rpc.request": router.requests}
+    if driver is not None:
+        counts = driver.counts
+        counters |= {
+            "consul.raft.apply": counts.proposals,
+            "consul.raft.state.leader": counts.elections_won,
+            "consul.raft.leader.changes": counts.leader_changes,
+            "consul.raft.disk.syncs": counts.syncs,
+            "consul.raft.messages.sent": counts.messages_sent,
+            "consul.raft.messages.received": counts.messages_received,
+            "consul.raft.snapshots": counts.snapshots,
+        }
+    return counters

@@ -1,0 +1,54 @@
+"""An entry of `watches` in a configuration file (Consul: agent/watch_handler.go, makeWatchPlan)."""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+import msgspec
+
+from splitbrain.impl.durations import parse_duration
+from splitbrain.impl.watches.plan import Plan
+
+
+class HttpHandler(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    path: str
+    """The URL."""
+    method: str = "POST"
+    header: dict[str, tuple[str, ...]] = {}
+    timeout: str = "10s"
+    tls_skip_verify: bool = False
+
+    def __post_init__(self) -> None:
+        parse_duration(self.timeout)
+        if not self.path.startswith(("http://", "https://")):
+            raise ValueError("'path' must begin with http:// or https://")
+
+
+class Watch(Plan, frozen=True, forbid_unknown_fields=True):
+    datacenter: str = ""
+    token: str = ""
+    stale: bool = False
+    handler_type: Literal["script", "http"] = "script"
+    args: str | tuple[str, ...] = ()
+    handler: str = ""
+    """A shell command: the older form of `args`."""
+    http_handler_config: HttpHandler | None = None
+
+    def __repr__(self) -> str:
+        """Omits the token and the handler, which may hold secrets."""
+        return f"watch of {self.request()[0]}"
+
+
+def parse_watch(given: dict[str, Any]) -> Watch:
+    """Raises ValueError."""
+    try:
+        watch = msgspec.convert(given, Watch)
+    except msgspec.ValidationError as error:
+        raise ValueError(str(error)) from None
+    if (watch.handler_type == "http") != (watch.http_handler_config is not None):
+        raise ValueError("Handler type 'http' and 'http_handler_config' require each other")
+    handlers = sum(map(bool, (watch.args, watch.handler, watch.http_handler_config)))
+    if handlers != 1:
+        problem = "Only one watch handler allowed" if handlers else "Must define a watch handler"
+        raise ValueError(f"{problem}: args, handler or http_handler_config")
+    return watch

@@ -1,0 +1,116 @@
+"""The query of a watch, and the rule for when its handler runs. There is no I/O here.
+
+Source: Consul, api/watch.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import msgspec
+
+WAIT_SECONDS = 600
+RETRY_SECONDS = 5
+RETRY_SECONDS_MAX = 180
+
+PARAMETERS = {
+    "key": ("key",),
+    "keyprefix": ("prefix",),
+    "services": (),
+    "nodes": (),
+    "service": ("service", "tag", "passingonly"),
+    "checks": ("service", "state"),
+    "event": ("name",),
+}
+"""By type of watch."""
+
+
+class Plan(msgspec.Struct, frozen=True):
+    """Says what to watch. Raises ValueError if the parameters do not fit the type."""
+
+    type: str = ""
+    key: str = ""
+    prefix: str = ""
+    service: str = ""
+    tag: str | tuple[str, ...] = ()
+    passingonly: bool = False
+    state: str = ""
+    name: str = ""
+
+    def __post_init__(self) -> None:
+        if not self.type:
+            raise ValueError("Watch type must be specified")
+        if self.type not in PARAMETERS:
+            raise ValueError(f"Unsupported watch type: {self.type} (use {', '.join(PARAMETERS)})")
+        allowed = PARAMETERS[self.type]
+        if self.type in ("key", "keyprefix", "service") and not getattr(self, allowed[0]):
+            raise ValueError(f"Must specify a single {allowed[0]} to watch")
+        if extra := [one for one in Plan.__struct_fields__[1:] if getattr(self, one) and one not in allowed]:
+            raise ValueError(f"Invalid parameters: [{' '.join(extra)}]")
+        if self.service and self.state:
+            raise ValueError("Cannot specify service and state")
+
+    def request(self) -> tuple[str, dict[str, Any]]:
+        """The path and the query parameters."""
+        match self.type:
+            case "key":
+                return f"/v1/kv/{self.key.removeprefix('/')}", {}
+            case "keyprefix":
+                return f"/v1/kv/{self.prefix.removeprefix('/')}", {"recurse": ""}
+            case "service":
+                passing = {"passing": "1"} if self.passingonly else {}
+                return f"/v1/health/service/{self.service}", {"tag": self.tag or (), **passing}
+            case "checks" if self.service:
+                return f"/v1/health/checks/{self.service}", {}
+            case "checks":
+                return f"/v1/health/state/{self.state or 'any'}", {}
+            case "event":
+                return "/v1/event/list", {"name": self.name} if self.name else {}
+        return f"/v1/catalog/{self.type}", {}
+
+
+class Cursor:
+    """The position of a running watch."""
+
+    def __init__(self, plan: Plan) -> None:
+        self.result: Any = None
+        """The handler's input."""
+        self._plan = plan
+        self._index = 0
+        self._failures = 0
+
+    def request(self) -> tuple[str, dict[str, Any]]:
+        """The next blocking query."""
+        path, query = self._plan.request()
+        return path, query | ({"index": self._index, "wait": f"{WAIT_SECONDS}s"} if self._index else {})
+
+    def backoff_seconds(self) -> int:
+        """Count a failed query. Returns the pause before the next one."""
+        self._failures += 1
+        return min(RETRY_SECONDS * self._failures**2, RETRY_SECONDS_MAX)
+
+    def advance(self, index: int, body: bytes) -> bool:
+        """Take a response. Returns whether the handler has to run."""
+        self._failures = 0
+        known, self._index = self._index, index
+        if index == known:
+            return False
+        if index < known and self._plan.type != "event":  # an event's index is a hash
+            self._index = 0
+        before, self.result = self.result, self._shown(json.loads(body) if body else None, known)
+        return not known or self.result != before
+
+    def _shown(self, found: Any, known: int) -> Any:
+        if found and self._plan.type in ("key", "keyprefix"):
+            pairs = [{"Session": "", **pair} for pair in found]
+            return pairs[0] if self._plan.type == "key" else pairs
+        if self._plan.type == "event":
+            indexes = [_event_index(event["ID"]) for event in found]
+            return found[indexes.index(known) + 1 :] if known in indexes else found
+        return found
+
+
+def _event_index(id_: str) -> int:
+    digits = id_.replace("-", "")
+    return int(digits[:16], 16) ^ int(digits[16:], 16)

@@ -1,0 +1,128 @@
+"""Runs the watches of an agent's configuration.
+
+A watch calls the agent's HTTP API inside the process. It has the rights of its token, and needs neither a
+listener nor a certificate. A handler that fails is logged, and runs again at the next change.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import os
+from collections.abc import MutableMapping, Sequence
+from typing import Any
+from urllib.parse import quote, urlencode
+
+from splitbrain.impl.config import SECOND_NS
+from splitbrain.impl.durations import parse_duration
+from splitbrain.impl.features.catalog import PASSING
+from splitbrain.impl.http.application import Application
+from splitbrain.impl.http.exchange import Agent
+from splitbrain.impl.ports import Ports
+from splitbrain.impl.server import probes
+from splitbrain.impl.server.requests import RequestFailed
+from splitbrain.impl.watches.config import HttpHandler, Watch
+from splitbrain.impl.watches.plan import Cursor
+
+log = logging.getLogger("agent.watch")
+
+
+class Watches:
+    def __init__(self, agent: Agent, ports: Ports) -> None:
+        self._api = Application(agent)
+        self._ports = ports
+        self._running: list[tuple[Watch, asyncio.Task[None]]] = []
+
+    def configure(self, watches: Sequence[Watch]) -> None:
+        """Run exactly these. An unchanged watch goes on, so its handler may reload the agent."""
+        new, kept = list(watches), []
+        for watch, task in self._running:
+            if watch in new:
+                new.remove(watch)
+                kept.append((watch, task))
+            else:
+                task.cancel()
+        self._running = kept + [(watch, asyncio.create_task(self._run(watch))) for watch in new]
+
+    async def close(self) -> None:
+        """Stop all watches, and kill their handlers."""
+        tasks = [task for _, task in self._running]
+        self.configure(())
+        if tasks:
+            await asyncio.wait(tasks)
+
+    async def _run(self, watch: Watch) -> None:
+        cursor = Cursor(watch)
+        while True:
+            try:
+                index, body = await self._get(watch, *cursor.request())
+                if cursor.advance(index, body):
+                    await self._handle(
+                        watch, str(index), json.dumps(cursor.result, separators=(",", ":")) + "\n"
+                    )
+            except Exception as error:  # even a bug must not end the watch silently
+                seconds, is_bug = cursor.backoff_seconds(), not isinstance(error, RequestFailed)
+                log.error("%s failed, retrying in %d s: %s", watch, seconds, error, exc_info=is_bug)
+                await self._ports.clock.sleep(seconds * SECOND_NS)
+
+    async def _get(self, watch: Watch, path: str, query: dict[str, Any]) -> tuple[int, bytes]:
+        """The index and the body of the response. Raises RequestFailed."""
+        if watch.datacenter:
+            query["dc"] = watch.datacenter
+        if watch.stale:
+            query["stale"] = ""
+        scope = {
+            "method": "GET",
+            "raw_path": quote(path).encode(),
+            "query_string": urlencode(query, doseq=True).encode(),
+            "headers": [(b"x-consul-token", watch.token.encode())],
+        }
+        messages: list[MutableMapping[str, Any]] = []
+
+        async def send(message: MutableMapping[str, Any]) -> None:
+            messages.append(message)
+
+        await self._api(scope, asyncio.Event().wait, send)  # this client never disconnects
+        head, body = messages[0], b"".join(message["body"] for message in messages[1:])
+        index = int(dict(head["headers"]).get(b"x-consul-index", 0))
+        if head["status"] not in (200, 404) or not index:
+            raise RequestFailed(f"{head['status']} ({body.decode(errors='replace')})")
+        return index, body
+
+    async def _handle(self, watch: Watch, index: str, data: str) -> None:
+        if watch.http_handler_config is not None:
+            succeeded, output = await self._call(watch.http_handler_config, index, data)
+        else:
+            succeeded, output = await _execute(watch, index, data)
+        if succeeded:
+            log.debug("%s: the handler ran: %s", watch, output)
+        else:
+            log.error("%s: the handler failed: %s", watch, output)
+
+    async def _call(self, handler: HttpHandler, index: str, data: str) -> tuple[bool, str]:
+        request = probes.Probe(
+            id="",
+            name="",
+            http=handler.path,
+            method=handler.method,
+            header={"Content-Type": ("application/json",), "X-Consul-Index": (index,), **handler.header},
+            body=data,
+            timeout_ns=parse_duration(handler.timeout),
+            tls_skip_verify=handler.tls_skip_verify,
+        )
+        status, output = await probes.ask(request, self._ports)
+        # A webhook's URL is often a secret, and its response may echo the watched values.
+        return status == PASSING, output.partition(f"{handler.path}: ")[2].partition(" Output: ")[0]
+
+
+async def _execute(watch: Watch, index: str, data: str) -> tuple[bool, str]:
+    arguments = (watch.args,) if isinstance(watch.args, str) else watch.args
+    if watch.handler:
+        arguments = (os.environ.get("SHELL") or "/bin/sh", "-c", watch.handler)
+    try:
+        code, output = await probes.run_program(arguments, data.encode(), CONSUL_INDEX=index)
+    except OSError as error:
+        return False, f"{arguments[0]}: {error.strerror}"
+    log.debug("%s: the handler's output: %s", watch, output)
+    return code == 0, f"exit status {code}"
