@@ -76,12 +76,16 @@ class Server:
         return int(json.loads(self("GET", "/v1/agent/self"))["Stats"]["raft"]["term"])
 
 
+def key(number: int) -> str:
+    return f"app/{number // FOLDER:04}/{number % FOLDER:03}"
+
+
 def write_keys(server: Server, keys: int) -> None:
     values = [base64.b64encode(os.urandom(100)).decode() for _ in range(AT_A_TIME)]
 
     def write(first: int) -> None:
         numbers = range(first, min(keys, first + AT_A_TIME))
-        names = [f"app/{number // FOLDER:04}/{number % FOLDER:03}" for number in numbers]
+        names = [key(number) for number in numbers]
         pairs = [
             {"Verb": "set", "Key": name, "Value": value} for name, value in zip(names, values, strict=False)
         ]
@@ -179,21 +183,21 @@ def measure(command: str, keys: int, services: int, servers: int) -> None:
         with measured("restart of a follower", server):
             cluster.kill(follower)
             cluster.start(follower)
-            await_answer(follower, "?stale")
+            await_answer(follower, keys, "?stale")
         begun = time.perf_counter()
         for address in cluster.addresses:
             cluster.kill(address)
         for address in cluster.addresses:
             cluster.start(address)
         for address in cluster.addresses:
-            await_answer(address, "?consistent")
+            await_answer(address, keys, "?consistent")
         print(f"{'restart of all':<28} {time.perf_counter() - begun:>8.2f} s")
 
 
-def await_answer(address: str, how: str) -> None:
-    """Until the server has the first key."""
+def await_answer(address: str, keys: int, how: str) -> None:
+    """Until the server has the last key: the first one is there before the log is replayed."""
     await_true(
-        lambda: request(address, "GET", f"/v1/kv/app/0000/000{how}")[0] == 200,
+        lambda: request(address, "GET", f"/v1/kv/{key(keys - 1)}{how}")[0] == 200,
         f"{address} to serve",
         PATIENCE_SECONDS,
     )

@@ -223,8 +223,8 @@ def _read(schemas: Sequence[Schema[Any]], state: bytes, ready: _Ready) -> Iterat
     if why := contradiction(ready.tables):
         raise GarbledSnapshot(why)
     for name, rows in ready.tables.items():
-        ready.tables[name] = SortedDict(rows)
         yield
+        ready.tables[name] = SortedDict(rows)
 
 
 def _held(store: Store) -> list[tuple[kv.Lock, int]]:

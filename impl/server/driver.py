@@ -58,6 +58,9 @@ SNAPSHOT_BYTES = 4 * 1024 * 1024
 """So much that was applied since the last snapshot, and more than is in that, is worth another, however few
 entries it is in: it would all be applied again after a restart."""
 
+LARGE_STATE_ROWS = 200_000
+SNAPSHOT_TURN_NS = 3_000_000_000
+
 APPLIED_AT_ONCE = 256
 """Entries, until others have their turn: some milliseconds."""
 APPLIED_BYTES_AT_ONCE = 64 * 1024
@@ -67,6 +70,16 @@ WRITER_PATIENCE_NS = 50_000_000
 """How long proposals wait for a write that is under way."""
 
 log = logging.getLogger("agent.raft")
+
+
+def until_turn_ns(server: str, configuration: Configuration, wall_ns: int) -> int:
+    """Servers take turns at snapshots of a large state.
+
+    A snapshot of a million rows stalls a server for about as long as the leader's lease lasts. The leader
+    would step down if its followers stalled together. Wrong wall clocks cost nothing but this protection.
+    """
+    servers = sorted({server, *configuration.voters})
+    return (servers.index(server) * SNAPSHOT_TURN_NS - wall_ns) % (len(servers) * SNAPSHOT_TURN_NS)
 
 
 class LeadershipLost(Exception):
@@ -540,6 +553,10 @@ class Driver:
             await self._clock.sleep(interval_ns)
             entries = self.machine.last_applied - self.core.snapshot_index()
             if entries >= threshold or self._applied_bytes > max(SNAPSHOT_BYTES, self._snapshot_bytes):
+                if sum(map(len, self.machine.store.tables)) >= LARGE_STATE_ROWS:
+                    await self._clock.sleep(
+                        until_turn_ns(self.core.id, self.core.configuration, self._clock.wall_ns())
+                    )
                 await self.take_snapshot()
 
     async def take_snapshot(self) -> None:

@@ -30,7 +30,7 @@ from splitbrain.impl.raft import (
     Server,
     VoteReply,
 )
-from splitbrain.impl.server.driver import APPLIED_BYTES_AT_ONCE, Driver
+from splitbrain.impl.server.driver import APPLIED_BYTES_AT_ONCE, SNAPSHOT_TURN_NS, Driver, until_turn_ns
 from splitbrain.impl.state import StateMachine, encode_command
 from splitbrain.impl.storage import DiskFailed, Storage
 from splitbrain.impl.system import SystemClock
@@ -488,3 +488,10 @@ async def test_the_loss_of_leadership_wakes_those_who_wait_for_a_change() -> Non
         async with asyncio.timeout(5):
             await woken.wait()
         assert not driver.has_lease()
+
+
+def test_servers_take_turns_at_large_snapshots() -> None:
+    configuration = Configuration(tuple(Server(name, f"{name}:8300") for name in "abc"))
+    for due_ns in range(0, 4 * SNAPSHOT_TURN_NS, SNAPSHOT_TURN_NS // 7):
+        first, second, third = sorted(until_turn_ns(name, configuration, due_ns) for name in "abc")
+        assert 0 <= first < SNAPSHOT_TURN_NS == second - first == third - second
