@@ -36,9 +36,10 @@ with atheris.instrument_imports(include=["splitbrain"]):
     import splitbrain.impl.dns.answers
     import splitbrain.impl.program  # noqa: F401
 
-from benchmarks.hostile.mutation import Mutator
-from benchmarks.hostile.targets import TARGETS
 from splitbrain.impl.raft import InvariantViolation
+
+from .mutation import Mutator
+from .targets import TARGETS
 
 SLOW_SECONDS = 1.0
 HUNG_SECONDS = 20.0

@@ -12,14 +12,15 @@ import dns.message
 import msgspec
 from msgspec import inspect
 
-from benchmarks.hostile.mutation import FLOATS, IDS, NAMES, NUMBERS
-from benchmarks.hostile.sandbox import NODE_ID
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import COMMANDS, QUERIES, ROUTES, TABLES, snapshot
 from splitbrain.impl.gossip import keys, serf_messages, wire
 from splitbrain.impl.raft.messages import Message
 from splitbrain.impl.server import bootstrap, membership
 from splitbrain.impl.server.servers import lan_tags
+
+from .mutation import FLOATS, IDS, NAMES, NUMBERS
+from .sandbox import NODE_ID
 
 TOKEN = IDS[3]
 """The management token."""

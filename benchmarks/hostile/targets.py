@@ -15,9 +15,6 @@ from typing import Any
 
 import msgspec
 
-from benchmarks.hostile import seeds
-from benchmarks.hostile.mutation import Mutator
-from benchmarks.hostile.sandbox import Sandbox
 from splitbrain.impl import archive
 from splitbrain.impl.acl import policy
 from splitbrain.impl.acl.config import AclConfig, Secrets
@@ -26,9 +23,13 @@ from splitbrain.impl.features import TABLES, snapshot
 from splitbrain.impl.features.wholeness import contradiction
 from splitbrain.impl.server.frames import RAFT, RPC
 
+from . import seeds
+from .mutation import Mutator
+from .sandbox import Sandbox
+
 SERVER, LAN, WAN, HTTP, DNS = 8300, 8301, 8302, 8500, 8600
 
-TRUSTING = {
+TRUSTING: dict[str, Any] = {
     "acl": AclConfig(enabled=True, tokens=Secrets(initial_management=seeds.TOKEN, default=seeds.TOKEN)),
     "http": HttpConfig(blocked=("/v1/agent/leave",)),
 }

@@ -7,10 +7,10 @@ from typing import Any
 
 import msgspec
 import pytest
+from hostile import seeds
+from hostile.sandbox import Sandbox
+from hostile.targets import TARGETS, TRUSTING, call, packet, request, stream
 
-from benchmarks.hostile import seeds
-from benchmarks.hostile.sandbox import Sandbox
-from benchmarks.hostile.targets import TARGETS, TRUSTING, call, packet, request, stream
 from splitbrain.impl.features.kv import Get, Set
 from splitbrain.impl.features.snapshot import Part, Restore, Stage
 from splitbrain.impl.gossip import serf_messages, wire

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from hostile.sandbox import Sandbox
+from hostile.targets import request
 
-from benchmarks.hostile.sandbox import Sandbox
-from benchmarks.hostile.targets import request
 from splitbrain.impl.acl.config import AclConfig
 from splitbrain.impl.command_line import load
 from splitbrain.impl.config import RateLimitConfig

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
+from hostile.sandbox import Sandbox, Socket
 
 from splitbrain.impl.config import HttpConfig
 from splitbrain.impl.config_files import checked
@@ -316,3 +317,28 @@ def test_settings_that_would_seem_to_protect_are_refused(ours: Authority, foreig
         settings({"tls_min_version": "SSLv3"})
     with pytest.raises(BrokenTls, match="tls_cipher_suites: 'RC4' is none of"):
         settings({"tls_cipher_suites": "RC4"})
+
+
+@pytest.mark.parametrize("minor", [1, 2], ids=["TLS 1.0", "TLS 1.1"])
+def test_a_downgrade_to_an_old_version_is_refused(ours: Authority, minor: int) -> None:
+    body = bytes((3, minor)) + bytes(33) + b"\x00\x02\xc0\x09\x01\x00"  # one cipher suite, no compression
+    hello = b"\x16\x03\x01" + (len(body) + 4).to_bytes(2) + b"\x01" + len(body).to_bytes(3) + body
+    server = Sandbox(tls=replace(ours.mutual(), https=ours.door("api")), https_port=8501)
+    try:
+        for answer in server.stream(8300, TLS + hello), server.stream(8501, hello):
+            assert (answer[0], answer[-1]) == (21, 70), "the alert protocol_version"
+    finally:
+        server.stop()
+
+
+def test_an_https_handshake_has_a_timeout(ours: Authority) -> None:
+    server = Sandbox(tls=TlsConfig(https=ours.door("api")), https_port=8501)
+    try:
+        socket = Socket(("127.0.0.1", 8501))
+        server._network.tcp[8501]().connection_made(socket)
+        server.wait(4)
+        assert not socket.is_closing()
+        server.wait(2)
+        assert socket.is_closing()
+    finally:
+        server.stop()
