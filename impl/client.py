@@ -6,6 +6,7 @@ Flags, variables and which of them win are Consul's (command/flags/http.go, api/
 from __future__ import annotations
 
 import base64
+import contextlib
 import http.client
 import json
 import os
@@ -169,7 +170,10 @@ class Client:
         connection = _Connection(self._place, timeout=patience)
         connection.reach(self._socket, self._tls, self._server_name)
         try:
-            connection.request(method, target, body, self._headers, encode_chunked=False)
+            connection.connect()
+            # An agent that refuses a large body answers and closes without reading all of it.
+            with contextlib.suppress(BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
+                connection.request(method, target, body, self._headers, encode_chunked=False)
             response = connection.getresponse()
             if response.status >= 400:
                 with response:

@@ -261,7 +261,7 @@ def without_effect(settings: Settings) -> list[str]:
         if not key.without or value in key.fulfilled or value in ("", [], {}):
             continue
         if key.protects:
-            raise BrokenConfig(f"{name}: {key.without}. Take it out to run unprotected")
+            raise BrokenConfig(f"{name}: {key.without}. Remove the key to start without it")
         said.append(f"{name} has no effect: {key.without}")
     return said
 
@@ -347,6 +347,12 @@ def _agent_config(settings: Settings, *, dev: bool) -> tuple[AgentConfig, set[st
         server_stabilization_ns=read.duration(
             "autopilot.server_stabilization_time", AgentConfig.server_stabilization_ns
         ),
+        cleanup_dead_servers=read.switch("autopilot.cleanup_dead_servers", True),
+        last_contact_threshold_ns=read.duration(
+            "autopilot.last_contact_threshold", AgentConfig.last_contact_threshold_ns
+        ),
+        max_trailing_logs=read.count("autopilot.max_trailing_logs", AgentConfig.max_trailing_logs, 0),
+        min_quorum=read.count("autopilot.min_quorum", 0, 0),
         rpc_hold_timeout_ns=read.duration("performance.rpc_hold_timeout", AgentConfig.rpc_hold_timeout_ns),
         node_meta=read.named("node_meta"),
         enable_script_checks=scripts,

@@ -172,6 +172,11 @@ class AgentConfig:
     """AppendEntries under way to one follower: MaxRPCsInFlight of hashicorp/raft's transport."""
     server_stabilization_ns: int = 10 * SECOND_NS
     """A new server has to be healthy for so long before it votes, if nobody has said otherwise since."""
+    cleanup_dead_servers: bool = True
+    last_contact_threshold_ns: int = SECOND_NS // 5
+    max_trailing_logs: int = 250
+    min_quorum: int = 0
+    """Like the four fields above, a setting of autopilot with which a new cluster starts."""
     rpc_hold_timeout_ns: int = 7 * SECOND_NS
     node_meta: dict[str, str] = field(default_factory=dict)
     services: tuple[Service, ...] = ()
@@ -224,16 +229,20 @@ class AgentConfig:
         """What a running agent goes over to once its files say `written`, and what else they have changed:
         that waits for the next start."""
         taken = replace(self, **{name: getattr(written, name) for name in RELOADED})
+        tokens = replace(written.acl.tokens, initial_management=self.acl.tokens.initial_management)
+        taken = replace(taken, acl=replace(self.acl, tokens=tokens))
         waiting = [one.name for one in fields(self) if getattr(taken, one.name) != getattr(written, one.name)]
         return taken, [name.replace("_ns", "") for name in waiting]  # as Consul's keys are called
 
 
 RELOADED = ("services", "checks", "node_meta", "log_level", "tls", "rate_limits", "watches")
-"""What needs no restart. (Consul has more of it: agent.go, reloadConfigInternal.)"""
+"""These need no restart, nor do the agent's tokens. (Consul: agent.go, reloadConfigInternal.)"""
 
 
 def parse_address(text: str, default_port: int) -> Address:
     """ "host" or "host:port"; an IPv6 address may stand alone, or in brackets. Raises ValueError."""
+    if "provider=" in text:  # the text may hold credentials
+        raise ValueError("cloud auto-join (provider=...) is not supported: list addresses or a DNS name")
     bracketed = re.fullmatch(r"\[([^\]]*)\](?::(.*))?", text)
     if bracketed:
         host, port = bracketed[1], bracketed[2]

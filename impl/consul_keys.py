@@ -89,7 +89,7 @@ NO_MESH = "there is no service mesh"
 NO_GRPC = "there is no gRPC"
 NO_WEB = "there is no web interface"
 FILES_ALONE = "agents are configured by files and flags alone"
-SEE_AUTOPILOT = "see /v1/operator/autopilot/configuration"
+OWN_CERTIFICATES = "servers issue no certificates; create them with `proconsul tls cert create -client`"
 NO_SINKS = "metrics are sent nowhere: see /v1/agent/metrics"
 NO_CACHE = "agents keep no copies of answers"
 ENTERPRISE = "only Consul Enterprise has it"
@@ -159,10 +159,10 @@ KEYS: dict[str, Key] = {
     "unix_sockets.group": _text("Its group: a number"),
     "unix_sockets.mode": _text("Who may use it: like 0660"),
     "serf_lan_allowed_cidrs": _refused(
-        "gossip is taken from every address", TEXTS, flag="serf-lan-allowed-cidrs"
+        "gossip is taken from every address; use a firewall", TEXTS, flag="serf-lan-allowed-cidrs"
     ),
     "serf_wan_allowed_cidrs": _refused(
-        "gossip is taken from every address", TEXTS, flag="serf-wan-allowed-cidrs"
+        "gossip is taken from every address; use a firewall", TEXTS, flag="serf-wan-allowed-cidrs"
     ),
     "translate_wan_addrs": _without("answers have the addresses within the datacenter", SWITCH, False),
     # HTTP
@@ -206,10 +206,10 @@ KEYS: dict[str, Key] = {
     "raft_logstore": _without("the log has a form of its own", OBJECT),
     "raft_boltdb": _without("the log has a form of its own", OBJECT),
     "autopilot.server_stabilization_time": _duration("How long a new server is healthy before it votes"),
-    "autopilot.cleanup_dead_servers": _without(SEE_AUTOPILOT, SWITCH, True),
-    "autopilot.last_contact_threshold": _without(SEE_AUTOPILOT, DURATION, "200ms"),
-    "autopilot.max_trailing_logs": _without(SEE_AUTOPILOT, NUMBER, 250),
-    "autopilot.min_quorum": _without(SEE_AUTOPILOT, NUMBER, 0),
+    "autopilot.cleanup_dead_servers": _switch("Remove dead servers that have been replaced"),
+    "autopilot.last_contact_threshold": _duration("A server that is silent for longer is unhealthy"),
+    "autopilot.max_trailing_logs": _number("A server that lags by more entries is unhealthy"),
+    "autopilot.min_quorum": _number("Never remove dead servers below this number of voters"),
     "autopilot.disable_upgrade_migration": _without(ENTERPRISE, SWITCH),
     "autopilot.redundancy_zone_tag": _without(ENTERPRISE, TEXT),
     "autopilot.upgrade_version_tag": _without(ENTERPRISE, TEXT),
@@ -269,8 +269,8 @@ KEYS: dict[str, Key] = {
     "tls_prefer_server_cipher_suites": _without("TLS has its own order", SWITCH),
     "server_name": _without("a certificate is for server.DATACENTER.DOMAIN", TEXT),
     "enable_agent_tls_for_checks": _without("checks show no certificate", SWITCH, False),
-    "auto_encrypt.tls": _refused(FILES_ALONE, SWITCH, False),
-    "auto_encrypt.allow_tls": _refused(FILES_ALONE, SWITCH, False),
+    "auto_encrypt.tls": _refused(OWN_CERTIFICATES, SWITCH, False),
+    "auto_encrypt.allow_tls": _refused(OWN_CERTIFICATES, SWITCH, False),
     "auto_encrypt.dns_san": _without(FILES_ALONE, TEXTS),
     "auto_encrypt.ip_san": _without(FILES_ALONE, TEXTS),
     "auto_config": _refused(FILES_ALONE, OBJECT),
@@ -397,13 +397,14 @@ KEYS: dict[str, Key] = {
                 TEXT,
             ),
             **dict.fromkeys(
-                ("disable_hostname", "enable_host_metrics", "filter_default", "retry_failed_connection"),
+                ("enable_host_metrics", "filter_default", "retry_failed_connection"),
                 SWITCH,
             ),
             **dict.fromkeys(("dogstatsd_tags", "prefix_filter"), TEXTS),
-            "prometheus_retention_time": DURATION,
         }.items()
     },
+    "telemetry.disable_hostname": _without("metrics never have the host name", SWITCH, True),
+    "telemetry.prometheus_retention_time": _without("Prometheus can always scrape this agent", DURATION),
     "snapshot_agent": _without(ENTERPRISE, OBJECT),
     "license_path": _without(ENTERPRISE, TEXT),
     "reporting": _without(ENTERPRISE, OBJECT),

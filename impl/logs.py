@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import logging
 import time
+from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from typing import TextIO
@@ -35,6 +36,7 @@ def set_up(config: LogConfig) -> None:
         handlers.append(SysLogHandler("/dev/log", config.syslog))
     for handler in handlers:
         handler.setFormatter(AsJson() if config.as_json else Lines())
+        handler.addFilter(Throttle())
     logging.basicConfig(handlers=handlers)
     logging.getLogger("asyncio").setLevel(logging.WARNING)
 
@@ -43,11 +45,34 @@ def set_level(level: str) -> None:
     logging.getLogger().setLevel(LOG_LEVELS[level])
 
 
+class Throttle(logging.Filter):
+    """Limits how often one kind of warning is logged, because outsiders can provoke warnings at will."""
+
+    LINES = 30
+    SECONDS = 10
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._window = 0.0
+        self._counts = Counter[object]()
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        if record.levelno != logging.WARNING or record.msg == "%s":  # which is no one kind
+            return True
+        if (window := record.created // self.SECONDS) != self._window:
+            self._window = window
+            self._counts.clear()
+        self._counts[record.msg] += 1
+        if self._counts[record.msg] == self.LINES:
+            record.note = f" (more such warnings are not logged for up to {self.SECONDS} s)"
+        return self._counts[record.msg] <= self.LINES
+
+
 class Lines(logging.Formatter):
     """For people."""
 
     def format(self, record: logging.LogRecord) -> str:
-        text = record.getMessage().translate(_UNPRINTABLE)
+        text = _message(record).translate(_UNPRINTABLE)
         line = f"{_time(record)} {f'[{_level(record)}]':<7} {record.name}: {text}"
         return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
 
@@ -58,13 +83,17 @@ class AsJson(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         said = {
             "@level": _level(record).lower(),
-            "@message": record.getMessage(),
+            "@message": _message(record),
             "@module": record.name,
             "@timestamp": _time(record),
         }
         if record.exc_info:
             said["stacktrace"] = self.formatException(record.exc_info)
         return json.dumps(said, separators=(",", ":"))
+
+
+def _message(record: logging.LogRecord) -> str:
+    return record.getMessage() + getattr(record, "note", "")
 
 
 def _time(record: logging.LogRecord) -> str:
@@ -119,6 +148,7 @@ class RotatingFile(logging.Handler):
     def _begin(self) -> TextIO:
         self._begun_ns, self._written = self._now_ns(), 0
         path = self._directory / f"{self._stem}-{self._begun_ns}{self._suffix}"
+        path.touch(0o640)
         return path.open("w", encoding="utf-8", errors="backslashreplace")
 
     def _remove_old(self) -> None:

@@ -148,6 +148,7 @@ class Program:
             raise RequestFailed(f"the configuration stays as it was: {explain(error)}") from error
         agent.tls = contexts
         agent.config = config
+        agent.tokens.configure(config.acl)
         agent.limits.configure(config.rate_limits)
         self._watches.configure(config.watches)
         self.set_log_level(config.log_level)

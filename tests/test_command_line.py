@@ -141,7 +141,7 @@ def test_a_wrong_flag_is_named(arguments: list[str], text: str) -> None:
         ('{"encrypt": "c2VjcmV0"}', "encrypt has invalid key: it must be 16, 24 or 32 bytes"),
         ('{"encrypt": 123456}', "encrypt: it is not a text"),
         ('{"acl": {"default_policy": "maybe"}}', "acl.default_policy: 'maybe' is none of allow, deny"),
-        ('{"auto_encrypt": {"tls": true}}', "auto_encrypt.tls: agents are configured by files"),
+        ('{"auto_encrypt": {"tls": true}}', "auto_encrypt.tls: servers issue no certificates"),
         ('{"tls_min_version": "SSLv3"}', "tls.internal_rpc.tls_min_version: 'SSLv3' is none of"),
         ('{"server": "yes"}', "c.json: server: 'yes' is neither true nor false"),
         ('{"bootstrap_expect": true}', "bootstrap_expect: True is not a whole number"),

@@ -7,7 +7,7 @@ import logging
 from pathlib import Path
 
 from splitbrain.impl.config import LogConfig
-from splitbrain.impl.logs import AsJson, Lines, RotatingFile
+from splitbrain.impl.logs import AsJson, Lines, RotatingFile, Throttle
 
 
 def record(text: str) -> logging.LogRecord:
@@ -41,3 +41,19 @@ def test_a_log_file_begins_anew_when_it_is_large_or_old_and_few_stay(tmp_path: P
     kept = sorted((tmp_path / "logs").iterdir())
     assert [path.name for path in kept] == ["consul-1001.log", "consul-1002.log", "consul-1102.log"]
     assert [path.read_text() for path in kept] == ["second\n", "third\n", "last\n"]
+
+
+def test_a_flood_of_one_warning_is_cut_short_and_hides_no_other() -> None:
+    throttle = Throttle()
+    logged = list(filter(throttle.filter, [record("refused") for _ in range(1000)]))
+    assert len(logged) == Throttle.LINES
+    assert "more such warnings are not logged" in Lines().format(logged[-1])
+    assert throttle.filter(record("another"))
+    later = record("refused")
+    later.created += Throttle.SECONDS
+    assert throttle.filter(later)
+
+
+def test_a_log_file_is_not_world_readable(tmp_path: Path) -> None:
+    RotatingFile(LogConfig(file=f"{tmp_path}/")).close()
+    assert [path.stat().st_mode & 0o007 for path in tmp_path.iterdir()] == [0]

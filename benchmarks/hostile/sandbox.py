@@ -109,8 +109,8 @@ class Disk:
 class Socket(asyncio.Transport, asyncio.DatagramTransport):
     """The agent's end of a connection, a datagram socket or a listener."""
 
-    def __init__(self, address: Address) -> None:
-        super().__init__({"peername": ATTACKER, "sockname": address})
+    def __init__(self, address: Address, peer: Address = ATTACKER) -> None:
+        super().__init__({"peername": peer, "sockname": address})
         self.address = address
         self.written = b""
         self._closed = False
@@ -198,11 +198,15 @@ class Sandbox(logging.Handler):
         self._network.udp[port].datagram_received(data, ATTACKER)
         self.advance()
 
-    def stream(self, port: int, data: bytes) -> bytes:
-        """Connect, send the data in two pieces, and disconnect. Returns the immediate response."""
-        protocol, socket = self._network.tcp[port](), Socket(("127.0.0.1", port))
+    def connect(self, port: int, peer: Address = ATTACKER) -> tuple[asyncio.Protocol, Socket]:
+        protocol, socket = self._network.tcp[port](), Socket(("127.0.0.1", port), peer)
         self.connections.add(socket)
         protocol.connection_made(socket)
+        return protocol, socket
+
+    def stream(self, port: int, data: bytes) -> bytes:
+        """Connect, send the data in two pieces, and disconnect. Returns the immediate response."""
+        protocol, socket = self.connect(port)
         cut = data[-1] if data else 0
         for piece in data[:cut], data[cut:]:
             if piece and not socket.is_closing():

@@ -34,7 +34,7 @@ TRUSTING: dict[str, Any] = {
     "http": HttpConfig(blocked=("/v1/agent/leave",)),
 }
 """ACLs are on, and a request without a token has the management token. It may not stop the agent."""
-LOCKED = {
+LOCKED: dict[str, Any] = {
     "acl": AclConfig(enabled=True, default_allows=False, tokens=Secrets(initial_management="unknown")),
     "encrypt": "c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0",
 }

@@ -40,6 +40,7 @@ def _runtime() -> dict[str, float]:
         pages = int(statm.read().split()[1])
     return {
         "consul.runtime.alloc_bytes": pages * 4096.0,
+        "consul.runtime.sys_bytes": pages * 4096.0,
         "consul.runtime.heap_objects": float(sys.getallocatedblocks()),
         "consul.runtime.num_goroutines": float(len(asyncio.all_tasks())),
         "consul.runtime.total_gc_runs": float(sum(one["collections"] for one in gc.get_stats())),

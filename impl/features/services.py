@@ -101,7 +101,10 @@ class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
             raise _invalid("this agent knows checks by HTTP, TCP, script and TTL alone")
         script = self.args or self.script_args
         if script and not scripts:
-            raise _invalid("Scripts are disabled on this agent; to enable, configure 'enable_script_checks'")
+            raise _invalid(
+                "Scripts are disabled on this agent; to enable, configure 'enable_script_checks' "
+                "('enable_local_script_checks' allows them in configuration files, but not from remote calls)"
+            )
         if self.status not in ("", PASSING, WARNING, CRITICAL):
             raise HttpError(400, "Bad check status")
         ttl_ns, interval_ns = _duration_ns(self.ttl), _duration_ns(self.interval)

@@ -66,6 +66,12 @@ class Application:
         except Exception as error:
             log.exception("%s %s", scope["method"], path.decode("latin-1"))
             response = Response(500, (TEXT,), f"internal error: {type(error).__name__}: {error}".encode())
+        if response.status == 403:
+            # Only the route is logged: the rest of a URL may hold a token or a session's id.
+            route, client = scope.get("pattern", b"-").decode(), (scope.get("client") or ("local",))[0]
+            log.warning(
+                "denied %s %s from %s: %.300s", scope["method"], route, client, response.body.decode()
+            )
         headers = [*self._always, *response.headers]
         if response.stream is not None:
             await _stream(response.status, headers, response.stream, send)

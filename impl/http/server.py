@@ -35,6 +35,9 @@ HEAD_BYTES_MAX = 1024 * 1024
 HEAD_SECONDS = 10.0
 """A head that has begun has to be over by then."""
 
+DISCARDED_BYTES_MAX = 4 * 1024 * 1024
+"""How much of a body is still read after its request was answered. Then the connection is closed."""
+
 CLOSE_SECONDS = 1.0
 """How long requests in progress have when the server closes, and once more to notice that it has."""
 
@@ -61,6 +64,7 @@ class _Protocol(HttpToolsProtocol):
     """The client's address, as long as it counts."""
     _head_bytes = 0
     """What has come since the parser last had something to show for it, roughly: the head is not over yet."""
+    _discarded_bytes = 0
     _in_message = False
     """Between the end of a head and that of its body."""
     _deadline: asyncio.TimerHandle | None = None
@@ -108,11 +112,16 @@ class _Protocol(HttpToolsProtocol):
 
     def on_headers_complete(self) -> None:
         self._head_bytes, self._in_message = 0, True
+        self._discarded_bytes = 0
         super().on_headers_complete()
 
     def on_body(self, body: bytes) -> None:
         self._head_bytes = 0
         super().on_body(body)
+        if self.cycle.response_complete:
+            self._discarded_bytes += len(body)
+            if self._discarded_bytes > DISCARDED_BYTES_MAX:
+                self.transport.close()
 
     def on_message_complete(self) -> None:
         self._head_bytes, self._in_message = 0, False

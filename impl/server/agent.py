@@ -125,7 +125,8 @@ class Agent:
         self._leadership: Leadership | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._server_port: ServerPort | None = None
-        self._samples = Samples()
+        self._requests = 0
+        self._failures = 0
         self._stopped = asyncio.Event()
         self._failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         """Never done but by an exception: what ended a client agent."""
@@ -286,10 +287,15 @@ class Agent:
 
     async def request(self, request: Request[Result], options: Options = DEFAULT) -> Reply[Result]:
         """Answer it, from here or wherever the answer is. Raises RequestFailed."""
+        self._requests += 1
         self.limits.admit_own(request)
         if self._driver is not None:
             self.limits.admit(request, self._driver.core.role)
-        return await self._router.request(request, options)
+        try:
+            return await self._router.request(request, options)
+        except RequestFailed:
+            self._failures += 1
+            raise
 
     async def _answer(self, request: Request[Result], options: Options, forwarded: bool) -> Reply[Result]:
         """Answer another agent's call. Raises RequestFailed."""
@@ -428,8 +434,8 @@ class Agent:
     def samples(self) -> Samples:
         """What was measured since the start."""
         if self._driver is not None:
-            self._samples["raft.commitTime", ()] = self._driver.counts.commit_ms
-        return self._samples
+            self._router.samples["raft.commitTime", ()] = self._driver.counts.commit_ms
+        return self._router.samples
 
     def now_ns(self) -> int:
         return self._ports.clock.monotonic_ns()
@@ -441,4 +447,5 @@ class Agent:
         return telemetry.gauges(self, self._router, self._driver)
 
     def counters(self) -> dict[str, int]:
-        return telemetry.counters(self._router, self._driver) | self.limits.counters
+        own = {"consul.client.rpc": self._requests, "consul.client.rpc.failed": self._failures}
+        return own | telemetry.counters(self._router, self._driver) | self.limits.counters

@@ -65,6 +65,14 @@ class AgentTokens:
         self.default = self._get("default")
         """Of requests that have none."""
 
+    def configure(self, config: AclConfig) -> None:
+        """Use the tokens of a reloaded configuration. A token that was set through the API has priority."""
+        before, self._config = self._config.tokens, config
+        self.default = self._get("default")
+        for name in _Told.__struct_fields__:
+            if getattr(config.tokens, name) not in (getattr(before, name), self._get(name)):
+                log.warning("acl.tokens.%s is overridden: change it with `acl set-agent-token`", name)
+
     def _get(self, name: str) -> str:
         told: str | None = getattr(self._told, name)
         configured: str = getattr(self._config.tokens, name)

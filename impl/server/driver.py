@@ -108,6 +108,7 @@ class _Counts:
     """For the metrics."""
 
     proposals: int = 0
+    elections: int = 0
     elections_won: int = 0
     leader_changes: int = 0
     syncs: int = 0
@@ -461,6 +462,7 @@ class Driver:
         if core.role is not before[0]:
             log.info("entering %s state: term %d", core.role.value, core.term)
             self.counts.elections_won += core.role is Role.LEADER
+        self.counts.elections += core.vote == core.id and core.term != before[1]
         if core.vote not in (None, before[3], core.id):
             log.info("votes for %s: term %d", core.vote, core.term)
         if core.leader != before[2]:

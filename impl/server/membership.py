@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from uuid import UUID
 
 from splitbrain.impl.config import AgentConfig
-from splitbrain.impl.features.cluster import Autopilot, Name, cluster
+from splitbrain.impl.features.cluster import Autopilot, Configure, Name, cluster
 from splitbrain.impl.features.feature import Leader
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.ports import Ports
@@ -156,6 +156,12 @@ class Membership:
             self._ports.clock.monotonic_ns(), 2 * HEARTBEAT_NS * self._config.raft_multiplier
         )
         forced = core.configuration_is_forced
+        if not cluster(leader.store).id:
+            autopilot = Autopilot(*(getattr(self._config, name) for name in Autopilot.__struct_fields__))
+            if autopilot != Autopilot(
+                server_stabilization_ns=autopilot.server_stabilization_ns
+            ):  # as `Name` sets
+                await leader.apply(Configure(autopilot, modify_index=0))
         if forced or not cluster(leader.store).id:
             name = str(UUID(int=self._ports.random.getrandbits(128), version=4))
             # Who was given up may come back with what only the lost had: it is of another cluster now.

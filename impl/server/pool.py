@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, cast
@@ -252,12 +253,18 @@ class Pool:
             self.gossip.stream_failed(effect.token, error, self.now_ns())
             self.settle()
 
-    def exchange_began(self, exchange: _Exchange) -> bool:
-        """A peer opened a stream. False if there are too many."""
-        if len(self._exchanges) >= EXCHANGES_MAX:
-            return False
+    def exchange_began(self, exchange: _Exchange) -> None:
+        """A peer opened a stream. If there are too many, the address with the most loses its oldest.
+
+        Refusing the new stream would let idle connections, which need no key, keep all agents from joining.
+        """
         self._exchanges[exchange] = None
-        return True
+        inbound = [one for one in self._exchanges if one.task is None]
+        if len(inbound) > EXCHANGES_MAX:
+            counts = Counter(one.source[0] for one in inbound)
+            oldest = max(inbound, key=lambda one: counts[one.source[0]])
+            self.log.warning("closed a stream of %s:%d: %d are open already", *oldest.source, EXCHANGES_MAX)
+            oldest.abort()
 
     def exchange_ended(self, exchange: _Exchange) -> None:
         self._exchanges.pop(exchange, None)
@@ -292,7 +299,7 @@ class _Exchange(asyncio.Protocol):
         self._reader = pool.keys.stream_reader()
         self._transport: asyncio.Transport | None = None
         self._deadline: Timer | None = None
-        self._source: Address = ("?", 0)
+        self.source: Address = ("?", 0)
         self.finished: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         """Why there is no answer; "" if there is."""
 
@@ -300,15 +307,11 @@ class _Exchange(asyncio.Protocol):
         self._transport = cast(asyncio.Transport, transport)
         peer = transport.get_extra_info("peername")
         if peer:  # nothing if it has gone again already
-            self._source = (peer[0], peer[1])
+            self.source = (peer[0], peer[1])
         if self._effect is not None:
             self._transport.write(self._pool.keys.encrypt_stream(self._effect.request))
             return
-        if not self._pool.exchange_began(self):
-            text = "refused a stream of %s:%d: %d are open already"
-            self._pool.log.warning(text, *self._source, EXCHANGES_MAX)
-            self.abort()
-            return
+        self._pool.exchange_began(self)
         deadline_ns = self._pool.now_ns() + self._pool.gossip.config.stream_timeout_ns
         self._deadline = self._pool._ports.clock.call_at(deadline_ns, self.abort)
 
@@ -316,7 +319,7 @@ class _Exchange(asyncio.Protocol):
         try:
             message = self._reader.feed(data)
         except Malformed as error:
-            self._pool.log.warning("malformed stream of %s:%d: %s", *self._source, error)
+            self._pool.log.warning("malformed stream of %s:%d: %s", *self.source, error)
             if self._effect is None and not self.finished.done():
                 self.end(str(error))
                 self._answer(encode(ErrorReply(str(error))))  # who has no key, or another one, is to know
@@ -332,7 +335,7 @@ class _Exchange(asyncio.Protocol):
             self._pool.gossip.stream_reply(self._effect.token, message, now_ns)
         else:
             self.finished.set_result("")
-            self._answer(self._pool.gossip.stream_request(message, self._source, now_ns))
+            self._answer(self._pool.gossip.stream_request(message, self.source, now_ns))
         self._pool.settle()
 
     def _answer(self, message: bytes) -> None:

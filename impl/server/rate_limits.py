@@ -9,7 +9,6 @@ Source: Consul, agent/consul/client.go (RPC), agent/consul/rate, agent/rpc/middl
 from __future__ import annotations
 
 import logging
-from collections import Counter
 from typing import Any
 
 from splitbrain.impl.config import RateLimitConfig
@@ -55,7 +54,7 @@ class RateLimits:
     """The limits of one agent."""
 
     def __init__(self, config: RateLimitConfig, clock: Clock) -> None:
-        self.counters = Counter[str]()
+        self.counters = {"consul.client.rpc.exceeded": 0, "consul.rpc.rate_limit.exceeded": 0}
         self._clock = clock
         self.configure(config)
 

@@ -33,10 +33,12 @@ from typing import TypeVar
 import msgspec
 
 from splitbrain.impl.config import AgentConfig
+from splitbrain.impl.features import kv, txn
 from splitbrain.impl.features.cluster import cluster
 from splitbrain.impl.gossip import Gossip
 from splitbrain.impl.ports import Address, Disk, Ports
 from splitbrain.impl.raft import NotLeader, ProposalRefused, Raft
+from splitbrain.impl.samples import Samples
 from splitbrain.impl.server.bootstrap import Founder
 from splitbrain.impl.server.distances import nearest
 from splitbrain.impl.server.driver import Driver, LeadershipLost
@@ -69,6 +71,11 @@ RETRY_FRACTION = 16
 
 BALANCE_NS = 120_000_000_000
 """After this, and up to half as much more, other servers are asked (Consul: clientRPCMinReuseDuration)."""
+
+APPLY_TIMERS = {
+    **dict.fromkeys(kv.FEATURE.commands, "kvs.apply"),
+    **dict.fromkeys(txn.FEATURE.commands, "txn.apply"),
+}
 
 log = logging.getLogger("agent.rpc")
 
@@ -116,6 +123,7 @@ class Router:
         self._changed = asyncio.Event()
         """Set, and replaced, when there may be another to ask."""
         self.requests = 0
+        self.samples = Samples()
 
     def serve(self, driver: Driver, founder: Founder, pool: Pool) -> None:
         """This agent is a server with this state, in this gossip pool."""
@@ -297,7 +305,10 @@ class Router:
         assert self._driver is not None
         if objection := command.objection():
             raise RequestFailed(objection)
+        began_ns = self.now_ns()
         result: Result = await self._driver.propose(encode_command(command))
+        if timer := APPLY_TIMERS.get(type(command)):
+            self.samples[timer, ()].add((self.now_ns() - began_ns) / 1e6)
         return result
 
     async def _ask_the_leader(

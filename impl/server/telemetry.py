@@ -50,6 +50,8 @@ def gauges(agent: Agent, router: Router, driver: Driver | None) -> dict[str, flo
         "consul.members.clients": float(roles.count("node")),
         "consul.members.servers": float(roles.count("consul")),
     }
+    if agent.tls.expires is not None:
+        gauges["consul.agent.tls.cert.expiry"] = agent.tls.expires - router.wall_ns() / 1e9
     if driver is not None:
         core, store = driver.core, driver.machine.store
         leads = core.role is Role.LEADER
@@ -69,6 +71,9 @@ def gauges(agent: Agent, router: Router, driver: Driver | None) -> dict[str, flo
         }
         if leads:
             servers = health_of(router)
+            gauges["consul.raft.leader.lastContact"] = (
+                max((one.silent_ns for one in servers), default=0) / 1e6
+            )
             gauges["consul.autopilot.healthy"] = float(all(one.healthy for one in servers))
             gauges["consul.autopilot.failure_tolerance"] = float(tolerance(servers))
     return gauges
@@ -81,6 +86,7 @@ def counters(router: Router, driver: Driver | None) -> dict[str, int]:
         counts = driver.counts
         counters |= {
             "consul.raft.apply": counts.proposals,
+            "consul.raft.state.candidate": counts.elections,
             "consul.raft.state.leader": counts.elections_won,
             "consul.raft.leader.changes": counts.leader_changes,
             "consul.raft.disk.syncs": counts.syncs,

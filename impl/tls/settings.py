@@ -127,6 +127,8 @@ class Contexts:
                 )
         self.rpc_in = _incoming(rpc, "internal_rpc")
         """None: there is no certificate, and so no TLS."""
+        self.expires = None if self.rpc_in is None else _expiry(rpc.cert_file)
+        """Of the RPC certificate, in seconds since the Unix epoch."""
         self.https = _incoming(https, "https")
         self.rpc_out: ssl.SSLContext | None = None
         """None: other agents are asked without TLS."""
@@ -137,6 +139,15 @@ class Contexts:
                 )
             self.rpc_out = _context(rpc, "internal_rpc", ssl.PROTOCOL_TLS_CLIENT)
             self.rpc_out.check_hostname = config.verify_server_hostname
+
+
+def _expiry(cert_file: str) -> float | None:
+    from cryptography import x509  # slow to import, and most agents have no certificate
+
+    try:
+        return x509.load_pem_x509_certificate(Path(cert_file).read_bytes()).not_valid_after_utc.timestamp()
+    except (OSError, ValueError):  # OpenSSL accepts more, and a metric is no reason to refuse it
+        return None
 
 
 def _incoming(door: Door, called: str) -> ssl.SSLContext | None:

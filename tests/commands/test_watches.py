@@ -1,4 +1,4 @@
-"""`watches` in the configuration of a real agent."""
+"""`watches`, and other settings that a reload applies, on a real agent."""
 
 from __future__ import annotations
 
@@ -137,6 +137,18 @@ def test_handlers_and_checks_verify_https_unless_told_not_to(
 def test_a_reload_changes_rate_limits(typed: Any, configure: Any) -> None:
     configure(limits={"request_limits": {"mode": "enforcing", "write_rate": 0}})
     assert "503 (rate limit exceeded" in typed("kv", "put", "b", "1").err
+
+
+def test_a_reload_adds_and_removes_the_default_token(typed: Any, configure: Any) -> None:
+    configure(acl={"tokens": {"default": TOKEN}})
+    assert typed("acl", "token", "list").code == 0
+    configure()
+    assert "403" in typed("acl", "token", "list").err
+
+
+def test_a_command_shows_why_a_large_body_is_refused(typed: Any, tmp_path: Path) -> None:
+    (tmp_path / "large").write_bytes(bytes(30_000_000))
+    assert "413" in typed("kv", "put", "large", f"@{tmp_path}/large").err
 
 
 @pytest.mark.parametrize(

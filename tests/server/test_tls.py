@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
-from hostile.sandbox import Sandbox, Socket
+from hostile.sandbox import Sandbox
 
 from splitbrain.impl.config import HttpConfig
 from splitbrain.impl.config_files import checked
@@ -334,8 +334,7 @@ def test_a_downgrade_to_an_old_version_is_refused(ours: Authority, minor: int) -
 def test_an_https_handshake_has_a_timeout(ours: Authority) -> None:
     server = Sandbox(tls=TlsConfig(https=ours.door("api")), https_port=8501)
     try:
-        socket = Socket(("127.0.0.1", 8501))
-        server._network.tcp[8501]().connection_made(socket)
+        _, socket = server.connect(8501)
         server.wait(4)
         assert not socket.is_closing()
         server.wait(2)
