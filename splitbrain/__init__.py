@@ -22,6 +22,7 @@ __all__ = (
     "Checker",
     "Client",
     "Cluster",
+    "Collections",
     "Counting",
     "Deleting",
     "Disconnected",
@@ -84,6 +85,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.systems.clients import (
         KV,
         Announcing,
+        Collections,
         Counting,
         Deleting,
         Disconnected,

@@ -10,6 +10,7 @@ from typing import Any
 
 from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.counter import Counter as Bounds
+from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
@@ -41,8 +42,10 @@ class Counter(Workload):
         return CounterClient(await test.kv(cluster, node, "add", "count"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
+        linearizable = test.promise is not None and test.promise.model == "linearizable"
         return (
             Bounds(converges=test.promise.staleness if test.promise is not None else None),
+            *([Linearizable("counter")] if linearizable else []),
             Availability(test.system.recovery_bound(test.options)),
             Stats(),
             Performance(),

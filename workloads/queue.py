@@ -14,7 +14,8 @@ from typing import Any, get_args
 import msgspec
 
 from splitbrain.checkers.availability import Availability
-from splitbrain.checkers.delivery import Delivery, Guarantee, Order, delivery
+from splitbrain.checkers.delivery import Guarantee, Order, delivery
+from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
@@ -36,11 +37,12 @@ class Queue(Workload):
     name = "queue"
     models = frozenset(
         {
+            "linearizable",
             *get_args(Guarantee),
             *(f"{one},{order}" for one in get_args(Guarantee) for order in get_args(Order)),
         }
     )
-    """"at-least-once", as it is where the system says nothing, or with an order: "exactly-once,producer"."""
+    """The default is "at-least-once". A guarantee may come with an order: "exactly-once,producer"."""
 
     def generator(self, test: Test) -> Source:
         return _in_and_out()
@@ -55,16 +57,13 @@ class Queue(Workload):
         return QueueClient(await test.kv(cluster, node, "enqueue", "dequeue"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
+        model = (test.promise and test.promise.model) or "at-least-once"
         return (
-            self.delivery(test),
+            Linearizable("queue") if model == "linearizable" else delivery(model),
             Availability(test.system.recovery_bound(test.options)),
             Stats(),
             Performance(),
         )
-
-    def delivery(self, test: Test) -> Delivery:
-        """What judges what came out."""
-        return delivery((test.promise and test.promise.model) or "at-least-once")
 
 
 def _in_and_out() -> Iterator[Operation]:

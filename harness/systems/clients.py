@@ -158,6 +158,21 @@ class Streaming(Protocol):
 
 
 @runtime_checkable
+class Collections(Protocol):
+    """A client with stacks, priority queues, logs or sets of integers. Each begins empty."""
+
+    async def apply(self, key: str, function: str, argument: int | None) -> Any:
+        """Do one operation on the collection, and return its result.
+
+        stack           push X; pop -> the newest element, or None
+        priority-queue  insert X; delete-min -> the least element, or None
+        log             append X -> its offset, from 0; read OFFSET -> the record, or None; tail -> the length
+        mutable-set     add X, remove X -> whether the set changed; contains X -> whether X is a member
+        """
+        ...
+
+
+@runtime_checkable
 class Counting(Protocol):
     """A client with counters, which begin at 0."""
 

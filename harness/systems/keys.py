@@ -39,6 +39,7 @@ _NAMING_A_KEY = (
     "add",
     "count",
     "generate",
+    "apply",
 )
 """The methods of clients (`harness.systems.clients`) whose first argument is a key, or a name that others may
 have, too."""

@@ -1,0 +1,118 @@
+"""Linearizable collections: a stack, a priority queue, a log, and a set with removals.
+
+All clients work on one object. Elements are unique, so that the type's monitor decides the history without a
+search (docs/data-types.md).
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from splitbrain.checkers.availability import Availability
+from splitbrain.checkers.linearizability.linearizable import Linearizable
+from splitbrain.checkers.performance import Performance
+from splitbrain.checkers.stats import Stats
+from splitbrain.harness.generator import Operation
+from splitbrain.harness.interpreter import Client
+from splitbrain.harness.systems.clients import Collections
+from splitbrain.harness.test import Checker, Test, Workload
+from splitbrain.harness.worlds import Cluster
+
+
+class DataType(Workload):
+    """Operations on one object, checked against its sequential model."""
+
+    model: str
+    """A name in `checkers.linearizability.models`."""
+    models = frozenset({"linearizable"})
+
+    def recovery_seconds(self, test: Test) -> float:
+        return 2.0
+
+    async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
+        return CollectionClient(await test.kv(cluster, node, "apply"))
+
+    def checkers(self, test: Test) -> Sequence[Checker]:
+        return (
+            Linearizable(self.model),
+            Availability(test.system.recovery_bound(test.options)),
+            Stats(),
+            Performance(),
+        )
+
+
+class Stack(DataType):
+    """Last in, first out."""
+
+    name = model = "stack"
+
+    def generator(self, test: Test) -> Iterator[Operation]:
+        return _fill_and_drain(self.name, "push", "pop")
+
+    def probe(self) -> Operation:
+        return Operation("pop", key="probe")
+
+
+class PriorityQueue(DataType):
+    """The least element comes out first."""
+
+    name = model = "priority-queue"
+
+    def generator(self, test: Test) -> Iterator[Operation]:
+        return _fill_and_drain(self.name, "insert", "delete-min")
+
+    def probe(self) -> Operation:
+        return Operation("delete-min", key="probe")
+
+
+class Log(DataType):
+    """Each record keeps the offset that its append returned."""
+
+    name = model = "log"
+
+    def generator(self, test: Test) -> Iterator[Operation]:
+        for record in itertools.count():
+            yield Operation("append", record, self.name)
+            yield Operation("read", record // 2, self.name)
+            yield Operation("tail", None, self.name)
+
+    def probe(self) -> Operation:
+        return Operation("tail", None, self.name)
+
+
+class MutableSet(DataType):
+    """An element is a member from its addition to its removal."""
+
+    name = "mutable-set"
+    model = "set"
+
+    def generator(self, test: Test) -> Iterator[Operation]:
+        for element in itertools.count():
+            yield Operation("add", element, self.name)
+            yield Operation("contains", element, self.name)
+            yield Operation("contains" if element % 2 else "remove", element // 2, self.name)
+
+    def probe(self) -> Operation:
+        return Operation("contains", 0, self.name)
+
+
+def _fill_and_drain(key: str, put: str, take: str) -> Iterator[Operation]:
+    """Rounds of ten puts, in unsorted order, and eleven takes: the last take should find nothing."""
+    for first in itertools.count(0, 10):
+        for offset in (4, 9, 0, 7, 2, 5, 8, 1, 6, 3):
+            yield Operation(put, first + offset, key)
+        yield from itertools.repeat(Operation(take, None, key), 11)
+
+
+class CollectionClient:
+    """Implements `harness.interpreter.Client`."""
+
+    def __init__(self, client: Any) -> None:
+        self._client: Collections = client
+        self.close = client.close
+
+    async def invoke(self, operation: Operation) -> Any:
+        result = await self._client.apply(str(operation.key), operation.f, operation.value)
+        return operation.value if operation.f in ("push", "insert") else result
