@@ -14,11 +14,12 @@ import importlib
 import inspect
 import os
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from splitbrain.harness.raised import raised
 from splitbrain.harness.systems import System
+from splitbrain.harness.systems.known import Known
 from splitbrain.harness.worlds import World
 
 WORLDS: Mapping[str, str] = {
@@ -55,6 +56,13 @@ def world(name: str) -> World:
     """The world of that name. Raises UnknownName."""
     made: World = find("world", name, WORLDS, World)
     return made
+
+
+def known(names: Sequence[str]) -> Iterator[tuple[str, Known]]:
+    """The known results of these systems, or of all, each with its system's name. Raises UnknownName."""
+    for name in names or SYSTEMS:
+        for one in getattr(sys.modules[type(system(name)).__module__], "KNOWN", ()):
+            yield name, one
 
 
 def system(name: str) -> System:

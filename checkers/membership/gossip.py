@@ -279,6 +279,7 @@ class Gossip:
                 "views judged for leaving": found.left,
                 "incarnations judged": found.incarnations,
                 "views with a suspect": sum("suspect" in one.view.values() for one in membership.samples),
+                "views with a failure": sum("failed" in one.view.values() for one in membership.samples),
                 "formula": self.formula,
                 "faults not taken into account": ignored,
             },

@@ -149,10 +149,10 @@ def _do(conductor: Conductor, keeper: Keeper) -> int:
         return _complain(f"stopped by Ctrl-C: {again}", INTERRUPTED)
     except StoreError as error:
         return _complain(f"splitbrain night: {error}; {again}", EXIT_CODES["setup failed"])
-    outcomes = [outcome for entry in entries for outcome in entry.outcomes]
-    if not outcomes or any(entry.state == "interrupted" for entry in entries):
+    outcomes = [outcome for entry in entries for outcome in entry.failures]
+    if not any(entry.outcomes for entry in entries) or any(entry.state == "interrupted" for entry in entries):
         outcomes.append("unknown")
-    return EXIT_CODES[weightiest(outcomes)]
+    return EXIT_CODES[weightiest(["valid", *outcomes])]
 
 
 def line(entry: EntryRecord) -> str:
@@ -163,6 +163,8 @@ def line(entry: EntryRecord) -> str:
         return f"{entry.state}: {_name(entry)}: {entry.reason}"
     if entry.outcome in KEPT:
         return f"{entry.outcome}: {_name(entry)}"
+    if entry.known is not None and not entry.failures:
+        return f"{entry.outcome}, as is known: {_name(entry)}: {entry.known.sentence}"
     failed, done = sum(outcome not in KEPT for outcome in entry.outcomes), len(entry.outcomes)
     often = f" in {failed} of {done} runs" if done > 1 else ""
     return f"{entry.outcome}{often}: {_name(entry)}: {entry.summary}"

@@ -28,7 +28,7 @@ class _Last(NamedTuple):
 
     @property
     def failed(self) -> bool:
-        return any(outcome not in KEPT for outcome in self.entry.outcomes)
+        return bool(self.entry.failures)
 
     @property
     def seed(self) -> int:

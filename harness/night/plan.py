@@ -1,6 +1,7 @@
 """The plan of a night: a small TOML file, and every run that it means.
 
     budget = "8h"                    # no run begins that would not be over by then
+    survey = true                    # also the rows of `splitbrain survey`
 
     [[runs]]                         # every combination of what is listed
     system = "mine:Store"
@@ -26,19 +27,21 @@ from __future__ import annotations
 
 import itertools
 import re
+import shlex
 import tomllib
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness import command_line
+from splitbrain.harness import command_line, registry
 from splitbrain.harness.command_line import NIGHTLY, Options, WrongOption, value
 from splitbrain.harness.night.record import EntryRecord, PlanRecord
 from splitbrain.harness.registry import UnknownName
 
 BUILT_IN = f"""\
 budget = "1h"
+survey = true    # every known result of the real systems that are installed
 
 [[runs]]    # real processes, where this machine can do it
 workload = "all"
@@ -92,9 +95,16 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
     try:
         budget = duration(content.pop("budget", "1h"))
         runs = content.pop("runs", [])
+        survey = content.pop("survey", False)
+        if not isinstance(survey, bool):
+            raise PlanError(f"survey: must be true or false, not {survey!r}")
         if content:
-            raise PlanError(f"no key {next(iter(content))!r}; there are budget and [[runs]]")
-        if not isinstance(runs, list) or not runs or not all(isinstance(one, dict) for one in runs):
+            raise PlanError(f"no key {next(iter(content))!r}; there are budget, survey and [[runs]]")
+        if (
+            not isinstance(runs, list)
+            or not (runs or survey)
+            or not all(isinstance(one, dict) for one in runs)
+        ):
             raise PlanError("the plan has no runs: add a [[runs]] table")
         entries: dict[tuple[str, ...], EntryRecord] = {}
         for number, table in enumerate(runs, 1):
@@ -103,6 +113,10 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
                     entries.setdefault(entry.key, entry)
             except (PlanError, WrongOption, UnknownName) as error:
                 raise PlanError(f"[[runs]] number {number}: {error}") from error
+        if survey:
+            entries.update((entry.key, entry) for entry in _survey(given, seed))
+        if not entries:
+            raise PlanError(f"the plan has no runs: no row of the survey has {' '.join(given)}")
     except PlanError as error:
         raise PlanError(f"{name}: {error}") from error
     return Plan(PlanRecord(path=None if path is None else str(path), text=text), budget, [*entries.values()])
@@ -147,6 +161,18 @@ def _entries(table: dict[str, Any], given: Sequence[str], seed: int) -> Iterator
         command_line.check(options)
         for workload in workloads.named(value(options, "workload") or "all"):
             yield _entry(options, workload, seed, seeds if value(options, "world") == "sim" else 1)
+
+
+def _survey(given: Sequence[str], seed: int) -> Iterator[EntryRecord]:
+    """The rows of the survey. A row's result is known only for its own options, so `given` selects rows and
+    does not change them."""
+    for system, known in registry.known(()):
+        words = [f"--system={system}", f"--world={command_line.REAL_WORLD}", *shlex.split(known.run)]
+        if set(given) <= set(words):
+            options = command_line.parsed(words)
+            entry = _entry(options, value(options, "workload"), seed, 1)
+            entry.known = known
+            yield entry
 
 
 def _words(key: str, item: Any) -> list[list[str]]:

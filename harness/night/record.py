@@ -29,6 +29,7 @@ import msgspec
 
 from splitbrain.harness import locks, store
 from splitbrain.harness.store import Outcome, StoreError
+from splitbrain.harness.systems.known import Known
 
 FOLDER = "nights"
 """In the store."""
@@ -61,6 +62,8 @@ class RunRecord(msgspec.Struct, kw_only=True):
     """None while it goes on, and if it was never judged."""
     seconds: float | None = None
     """From the start of its process to the end."""
+    expected: bool = False
+    """Whether it shows the known result of its entry."""
 
 
 class EntryRecord(msgspec.Struct, kw_only=True):
@@ -76,6 +79,8 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     seeds: int = 1
     """In the simulator: so many seeds, from `seed` on. The first that fails is run once more, for its report;
     if none does, `seed` is."""
+    known: Known | None = None
+    """The row of the survey that it runs."""
     state: State = "planned"
     reason: str = ""
     """Why it was skipped, or what interrupted it."""
@@ -95,6 +100,12 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     def outcomes(self) -> list[Outcome]:
         """Of the runs that were judged; others were interrupted."""
         return [run.outcome for run in self.runs if run.outcome is not None]
+
+    @property
+    def failures(self) -> list[Outcome]:
+        """The outcomes that fail the night. A system's known weakness is not among them."""
+        unexpected = (run.outcome for run in self.runs if not run.expected)
+        return [outcome for outcome in unexpected if outcome is not None and outcome not in store.KEPT]
 
     @property
     def key(self) -> tuple[str, ...]:

@@ -89,10 +89,10 @@ class Planned:
             pytest.fail(f"{self._name}: {entry.state}: {entry.reason}", pytrace=False)
         directory = (self._night.root / str(telling[0].folder)).resolve()
         tell(self._request.node.user_properties, self._name, directory, store.read_results(directory))
-        if entry.outcome == "allowed":
-            pytest.xfail(entry.summary)
-        if entry.outcome not in store.KEPT:
+        if entry.failures:
             self._fail(entry, directory)
+        if entry.outcome != "valid":
+            pytest.xfail(entry.summary)
 
     def _fail(self, entry: EntryRecord, directory: Path) -> NoReturn:
         lines = [explain(store.read_test(directory), directory, store.read_results(directory))]
@@ -108,4 +108,5 @@ class Planned:
 
 def _id(entry: EntryRecord) -> str:
     others = (word.removeprefix("--") for word in entry.options)
-    return "-".join([entry.workload, entry.nemesis, entry.world, *others])
+    system = [entry.system] if entry.known else []
+    return "-".join([*system, entry.workload, entry.nemesis, entry.world, *others])

@@ -91,7 +91,7 @@ class Work:
             self.entry.state, self.entry.reason = "interrupted", reason
 
     def _doubtful(self) -> bool:
-        return self.entry.outcome not in store.KEPT or self.entry.because == record.NOT_VALID_BEFORE
+        return bool(self.entry.failures) or self.entry.because == record.NOT_VALID_BEFORE
 
     def _time(self) -> bool:
         return time.monotonic() < self._deadline
@@ -116,6 +116,7 @@ class Work:
             self._interrupted(why)
         else:
             done.outcome = results.outcome
+            done.expected = entry.known is not None and entry.known.matches(results)
             if entry.outcome is None or entry.outcome in store.KEPT:
                 entry.outcome, entry.summary = results.outcome, results.summary
         self._tell(entry)

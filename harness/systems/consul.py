@@ -40,7 +40,7 @@ KNOWN: Sequence[Known] = (
         _LIMITS,
     ),
     Known(
-        "Any server answers a stale read from what it has",
+        "Stale reads return old values during a partition",
         "--workload=register --reads=stale --nemesis=partition --nodes=5 --time-limit=30",
         "allowed",
         _LIMITS,
@@ -50,6 +50,12 @@ KNOWN: Sequence[Known] = (
         "--workload=mutex --nemesis=pause --nodes=3 --time-limit=30",
         "allowed",
         "https://developer.hashicorp.com/consul/docs/dynamic-app-config/sessions",
+    ),
+    Known(
+        "A semaphore admits no more holders than its limit",
+        "--workload=semaphore --nemesis=partition --nodes=3 --time-limit=20",
+        "valid",
+        "Consul documentation, Distributed Semaphore",
     ),
 )
 

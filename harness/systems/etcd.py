@@ -74,19 +74,19 @@ KNOWN = (
         shown="two holders",
     ),
     Known(
-        "Fencing keeps the first of them from writing",
+        "Fencing tokens stop the writes of a holder whose lease has expired",
         "--workload=lock --nemesis=pause --nodes=3 --time-limit=20",
         "valid",
         "https://etcd.io/docs/v3.5/learning/why/",
     ),
     Known(
-        "A power cut takes nothing that was acknowledged",
+        "A power cut loses no acknowledged write",
         "--workload=set --rate=200 --nemesis=power:all --nodes=3 --time-limit=12",
         "valid",
         "https://etcd.io/docs/v3.4/learning/api_guarantees/",
     ),
     Known(
-        "Without fsync it does",
+        "Without fsync a power cut loses acknowledged writes",
         "--agent='etcd --unsafe-no-fsync' --workload=set --rate=200 --nemesis=power:all --nodes=3 "
         "--time-limit=12",
         "invalid",

@@ -134,22 +134,21 @@ async def _ask(cluster: Cluster, node: str, query: str) -> str:
 
 KNOWN = (
     Known(
-        "In a healthy cluster transactions overwrite what they have not seen, at least if "
-        "innodb_snapshot_isolation is off, as by default",
+        "A healthy cluster loses updates (innodb_snapshot_isolation is off by default)",
         "--workload=append --nodes=3 --time-limit=15",
         "allowed",
         "https://jepsen.io/blog/2026-03-16-mariadb-galera-cluster-12.1.2",
         shown="G-single",
     ),
     Known(
-        "In a healthy cluster a node does not show yet what another one has acknowledged",
+        "A healthy cluster serves stale reads",
         "--workload=register --nodes=3 --time-limit=15",
         "allowed",
         "https://jepsen.io/blog/2026-03-16-mariadb-galera-cluster-12.1.2",
         shown="Stale read",
     ),
     Known(
-        "What was acknowledged is not lost with the node that acknowledged it",
+        "Killing one node loses no acknowledged write",
         "--workload=set --nodes=3 --nemesis=kill:one --time-limit=30",
         "valid",
         KEPT.source,

@@ -9,27 +9,32 @@ import shutil
 from collections.abc import Mapping
 from dataclasses import dataclass
 from importlib.util import find_spec
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
+
+if TYPE_CHECKING:
+    from splitbrain.harness.store import Results
 
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """One thing that is known, and how to see it."""
+    """A published or documented result, and the run that reproduces it."""
 
     sentence: str
-    """What is known, as a sentence about the system."""
     run: str
-    """Options of a run, as on the command line, without the system's."""
+    """Command line options, without `--system`."""
     expected: Literal["valid", "allowed", "invalid"]
-    """What comes out of it. A weakness has been seen once it has come out once; a promise has to be kept
-    every
-    time."""
+    """The outcome: `valid` of every run, the others of at least one."""
     source: str
-    """Who says so: an address, a page of the system's documentation."""
+    """A URL, or the title of a page in the system's documentation."""
     shown: str = ""
-    """What the evidence says if it is this weakness, and no other one."""
+    """Text in the evidence that tells this weakness from others."""
     short: bool = False
-    """Whether it is among the few that are tried on every change."""
+    """Whether it is quick and reliable enough to run on every change."""
+
+    def matches(self, results: Results) -> bool:
+        """Whether a run shows this result."""
+        said = [results.summary, *(one.summary for verdict in results.verdicts for one in verdict.evidence)]
+        return results.outcome == self.expected and any(self.shown.lower() in one.lower() for one in said)
 
 
 def lacking(programs: Mapping[str, str], packages: Mapping[str, str]) -> str | None:

@@ -43,22 +43,20 @@ JEPSEN = "https://jepsen.io/analyses/nats-2.12.1"
 
 KNOWN = (
     Known(
-        "Messages are acknowledged before they are safe on any disk (2.9 syncs once a minute): if a majority "
-        "loses its power, the whole stream may be gone",
+        "A power cut of a majority loses acknowledged messages: 2.9 syncs once a minute",
         "--workload=queue --nemesis=power:majority --nodes=3 --time-limit=15",
         "invalid",
         JEPSEN,
         shown="Lost",
     ),
     Known(
-        "A compare-and-set succeeds although its revision was replaced, without any fault (up to 2.9.20)",
+        "A compare-and-set succeeds on an outdated revision, without any fault (up to 2.9.20)",
         "--workload=register --nodes=3 --time-limit=20",
         "invalid",
         LOST_UPDATE,
-        short=True,
     ),
     Known(
-        "A leader that is cut off answers reads, while another one takes writes",
+        "An isolated leader serves stale reads",
         "--workload=register --nemesis=partition:leader --nodes=3 --time-limit=20",
         "invalid",
         STALE_LEADER,

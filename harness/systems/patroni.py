@@ -167,8 +167,8 @@ KNOWN = (
         MODES,
     ),
     Known(
-        "Until 3.0.2 a primary that was cut off takes its lock back from whoever has it by then: what that "
-        "one acknowledged is lost, in synchronous mode, too",
+        "Up to 3.0.2 an isolated primary takes the leader lock back, which loses writes even in "
+        "synchronous mode",
         f"--workload=set --nodes=3 --nemesis=partition:leader --time-limit=60 {_SYNCHRONOUS}",
         "invalid",
         "https://github.com/patroni/patroni/commit/d98d6d0b",

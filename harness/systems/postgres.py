@@ -155,7 +155,7 @@ async def ask(cluster: Cluster, node: str, query: str) -> str:
 
 KNOWN = (
     Known(
-        "Repeatable read lets two transactions each overwrite what the other one has read",
+        "Repeatable read allows write skew (G2-item)",
         "--workload=append --nodes=1 --setting=isolation=repeatable-read --time-limit=10",
         "allowed",
         "https://jepsen.io/analyses/postgresql-12.3",
@@ -169,30 +169,36 @@ KNOWN = (
         ISOLATION,
     ),
     Known(
-        "Read committed loses money to whoever reads a balance and then writes it",
+        "Read committed loses updates, so the total of a bank changes",
         "--workload=bank --nodes=1 --setting=isolation=read-committed --time-limit=8",
         "allowed",
         ISOLATION,
         shown="Wrong total",
     ),
     Known(
-        "A sequence gives nobody a number twice, also if the server is killed",
+        "A sequence repeats no number, even if the server is killed",
         "--workload=ids --nodes=1 --nemesis=kill --time-limit=12",
         "valid",
         NUMBERS.source,
     ),
     Known(
-        "What was committed asynchronously is lost if the server is killed right after",
+        "Killing the server loses asynchronous commits",
         "--workload=set --nodes=1 --nemesis=kill --setting=synchronous_commit=off --time-limit=12",
         "allowed",
         HASTY.source,
         shown="Lost",
     ),
     Known(
-        "A replica does not show yet what the primary has acknowledged",
+        "A replica serves stale reads",
         "--workload=register --nodes=2 --reads=stale --time-limit=10",
         "allowed",
         STALE.source,
         shown="Stale read",
+    ),
+    Known(
+        "Repeatable read on one server has no long forks",
+        "--workload=long-fork --nodes=1 --setting=isolation=repeatable-read --time-limit=5",
+        "valid",
+        ISOLATION,
     ),
 )

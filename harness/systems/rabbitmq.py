@@ -60,6 +60,15 @@ MIRRORS = """rabbit_policy:set(<<"/">>, <<"mirrors">>, <<".*">>,
 
 KNOWN = (
     Known(
+        "A classic mirrored queue has two masters during a partition, and autoheal discards the confirmed "
+        "messages of one",
+        "--workload=queue --nemesis=partition:leader --nodes=3 --rate=30 --time-limit=80 --interval=39 "
+        "--setting=queue=classic-mirrored --setting=partitions=autoheal",
+        "invalid",
+        "https://aphyr.com/posts/315-jepsen-rabbitmq",
+        shown="Lost",
+    ),
+    Known(
         "Quorum queues lose no confirmed message if brokers are cut off",
         "--workload=queue --nemesis=partition --nodes=3 --time-limit=40",
         "valid",

@@ -34,6 +34,8 @@ sentinel down-after-milliseconds main 500
 sentinel failover-timeout main 3000
 """
 SYNCS = ("always", "everysec", "no")
+COLLECTIONS = ("queue", "stack", "priority-queue", "log", "mutable-set")
+"""Workloads on its lists, sets and sorted sets."""
 WAIT_MS = 500
 """That a client waits for replicas to have its write."""
 ANSWER_SECONDS = 1.0
@@ -57,12 +59,17 @@ class Redis(System):
     """`wait`: how many replicas a client has confirm each write (WAIT). The others are the server's own."""
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        source = WAIT if _waits(options) else SENTINELS
+        source = WAIT if waits(options) else SENTINELS
         return {
             "register": Promise("Single keys are linearizable", source, given=False),
             "set": Promise("An acknowledged write survives a failover", source, given=False),
-            "counter": Promise("An acknowledged increment survives a failover", source, given=False),
+            "counter": Promise(
+                "An acknowledged increment survives a failover", source, "linearizable", given=False
+            ),
             "ids": Promise("INCR gives each number to one client", source, given=False),
+            **dict.fromkeys(
+                COLLECTIONS, Promise("Commands are linearizable", source, "linearizable", given=False)
+            ),
         }
 
     def missing(self, options: Options) -> str | None:
@@ -114,7 +121,7 @@ class Redis(System):
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
         nearest_first = sorted(options.nodes, key=lambda other: other != node)
         sentinels = [cluster.address(other) for other in nearest_first]
-        return await cluster.client(RedisKV, sentinels, _waits(options), at=node)
+        return await cluster.client(RedisKV, sentinels, waits(options), at=node)
 
 
 class RedisKV:
@@ -132,8 +139,7 @@ class RedisKV:
             raise Refused(f"no master: {error}") from error
 
     def read(self, key: str) -> Any:
-        value = self._do("GET", key)
-        return None if value is None else json.loads(value)
+        return _decoded(self._do("GET", key))
 
     def write(self, key: str, value: Any) -> None:
         self._change("SET", key, json.dumps(value))
@@ -158,6 +164,34 @@ class RedisKV:
 
     def generate(self, name: str) -> int:
         return int(self._change("INCR", name))
+
+    def enqueue(self, queue: str, element: Any) -> None:
+        self._change("RPUSH", queue, json.dumps(element))
+
+    def dequeue(self, queue: str) -> Any:
+        return _decoded(self._change("LPOP", queue))
+
+    def apply(self, key: str, function: str, argument: int | None) -> Any:
+        match function:
+            case "push" | "append":
+                return self._change("RPUSH", key, argument) - 1
+            case "pop":
+                return _decoded(self._change("RPOP", key))
+            case "read":
+                return _decoded(self._do("LINDEX", key, argument))
+            case "tail":
+                return self._do("LLEN", key)
+            case "insert":
+                return self._change("ZADD", key, argument, argument)
+            case "delete-min":
+                return _decoded(self._change("EVAL", "return redis.call('ZPOPMIN', KEYS[1])[1]", 1, key))
+            case "add":
+                return bool(self._change("SADD", key, argument))
+            case "remove":
+                return bool(self._change("SREM", key, argument))
+            case "contains":
+                return bool(self._do("SISMEMBER", key, argument))
+        raise ValueError(f"no such operation on a collection: {function}")
 
     def close(self) -> None:
         self._master.close()
@@ -198,7 +232,11 @@ async def ask(cluster: Cluster, node: str, what: str) -> str:
     return asked.stdout.decode()
 
 
-def _waits(options: Options) -> int:
+def _decoded(value: bytes | None) -> Any:
+    return None if value is None else json.loads(value)
+
+
+def waits(options: Options) -> int:
     return int((options.extra or {}).get("wait", "0"))
 
 
@@ -221,7 +259,7 @@ _POWER = "--workload=set --nemesis=power:all --nodes=1 --time-limit=20"
 
 KNOWN = (
     Known(
-        "A master that is cut off acknowledges writes, and loses them once another one has taken its place",
+        "An isolated master acknowledges writes, and the failover loses them",
         f"--workload=set {_CUT}",
         "allowed",
         _SENTINEL,
@@ -229,50 +267,62 @@ KNOWN = (
         short=True,
     ),
     Known(
-        "After a failover INCR gives numbers that clients have already",
+        "After a failover INCR repeats numbers",
         f"--workload=ids {_CUT}",
         "allowed",
         _SENTINEL,
         shown="Duplicate",
     ),
     Known(
-        "A failover loses increments that were acknowledged",
+        "A failover loses acknowledged increments",
         f"--workload=counter {_CUT}",
         "allowed",
         _SENTINEL,
         shown="had been added",
     ),
     Known(
-        "Reads are stale, and writes vanish, as long as there are two masters",
+        "Keys are not linearizable while there are two masters",
         f"--workload=register {_CUT}",
         "allowed",
         _SENTINEL,
         shown="Not linearizable",
     ),
     Known(
-        "With WAIT a number that a client was given is not given again",
+        "With WAIT an isolated master acknowledges nothing, so INCR repeats no number",
         f"--workload=ids {_CUT} --setting=wait=1",
         "valid",
         _WAIT,
     ),
     Known(
-        "WAIT undoes nothing: others read what too few replicas have, and it is lost later",
+        "WAIT does not roll back: clients read unconfirmed writes that the failover loses",
         f"--workload=set {_CUT} --setting=wait=1",
         "allowed",
         _WAIT,
         shown="was seen",
     ),
     Known(
-        "A power cut takes what was written in the last second",
+        "A power cut loses the writes of the last second",
         _POWER,
         "allowed",
         _PERSISTENCE,
         shown="was acknowledged",
     ),
     Known(
-        "With appendfsync=always a power cut takes nothing",
+        "With appendfsync=always a power cut loses nothing",
         f"{_POWER} --setting=appendfsync=always",
         "valid",
         _PERSISTENCE,
+    ),
+    Known(
+        "A list used as a log gives one offset to two records while there are two masters",
+        f"--workload=log {_CUT}",
+        "allowed",
+        _SENTINEL,
+    ),
+    Known(
+        "A list on one server is a linearizable queue",
+        "--workload=queue --nodes=1 --time-limit=5",
+        "valid",
+        "https://redis.io/docs/latest/develop/data-types/lists/",
     ),
 )

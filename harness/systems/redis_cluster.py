@@ -18,7 +18,7 @@ from splitbrain.harness.systems import Options, Promise, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.keys import Below
 from splitbrain.harness.systems.known import Known, lacking
-from splitbrain.harness.systems.redis import ANSWER_SECONDS, Redis, RedisKV, ask, serve, wrong_settings
+from splitbrain.harness.systems.redis import ANSWER_SECONDS, Redis, RedisKV, ask, serve, waits, wrong_settings
 from splitbrain.harness.worlds import Cluster
 
 with suppress(ImportError):  # `missing` tells
@@ -45,7 +45,6 @@ class RedisCluster(Redis):
     """Three masters, and as many replicas of each as there are nodes for."""
 
     name = "redis-cluster"
-    settings = ("appendfsync", "min-replicas-to-write")
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         promised = super().promises(options)
@@ -98,7 +97,7 @@ class RedisCluster(Redis):
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
         nearest_first = sorted(options.nodes, key=lambda other: other != node)
         addresses = tuple(cluster.address(other) for other in nearest_first)
-        return Below(TAG, await cluster.client(ClusterKV, addresses, at=node))
+        return Below(TAG, await cluster.client(ClusterKV, addresses, waits(options), at=node))
 
 
 @cache
@@ -111,8 +110,8 @@ def _program(addresses: tuple[str, ...]) -> redis.RedisCluster:
 class ClusterKV(RedisKV):
     """One client, which the nodes redirect to the master of the keys."""
 
-    def __init__(self, addresses: tuple[str, ...]) -> None:
-        self._replicas = 0
+    def __init__(self, addresses: tuple[str, ...], replicas: int = 0) -> None:
+        self._replicas = replicas
         try:
             self._cluster = _program(addresses)
         except (RedisError, RedisClusterException) as error:
@@ -123,11 +122,23 @@ class ClusterKV(RedisKV):
 
     def _do(self, *command: Any, replicas: int = 0) -> Any:
         try:
+            if replicas:
+                return self._replicated(command, replicas)
             return self._cluster.execute_command(*command)
         except (ResponseError, SlotNotCoveredError) as error:
             raise Refused(str(error)) from error
         except (RedisError, RedisClusterException) as error:
             raise Indeterminate(str(error)) from error
+
+    def _replicated(self, command: tuple[Any, ...], replicas: int) -> Any:
+        """WAIT must follow the write on its connection, so both bypass the library's routing."""
+        master = self._cluster.nodes_manager.get_node_from_slot(SLOT)
+        self._master = self._cluster.get_redis_connection(master)
+        try:
+            return super()._do(*command, replicas=replicas)
+        except (Refused, Indeterminate):
+            self._cluster.nodes_manager.initialize()  # the slot may have a new master
+            raise
 
 
 def _master_of(slot: int, nodes: str) -> str | None:
@@ -145,7 +156,7 @@ _CUT = "--nemesis=partition:leader --nodes=6 --time-limit=20"
 
 KNOWN = (
     Known(
-        "A master that is cut off acknowledges writes until its node timeout, and loses them",
+        "An isolated master acknowledges writes until its node timeout, and loses them",
         f"--workload=set {_CUT}",
         "allowed",
         _WRITE_SAFETY,
@@ -153,10 +164,16 @@ KNOWN = (
         short=True,
     ),
     Known(
-        "After a failover INCR gives numbers that clients have already",
+        "After a failover INCR repeats numbers",
         f"--workload=ids {_CUT}",
         "allowed",
         _WRITE_SAFETY,
         shown="Duplicate",
+    ),
+    Known(
+        "With WAIT an isolated master acknowledges nothing, so INCR repeats no number",
+        "--workload=ids --nemesis=partition:leader --nodes=9 --time-limit=20 --setting=wait=1",
+        "valid",
+        "https://redis.io/docs/latest/commands/wait/",
     ),
 )

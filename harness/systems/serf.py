@@ -11,7 +11,7 @@ from collections.abc import Mapping
 
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, System
 from splitbrain.harness.systems.clients import Refused
-from splitbrain.harness.systems.known import lacking
+from splitbrain.harness.systems.known import Known, lacking
 from splitbrain.harness.worlds import Cluster
 
 PROBE_INTERVAL = 1.0
@@ -25,6 +25,21 @@ RECONNECT_INTERVAL = 5.0
 """By default half a minute."""
 SLACK = 1.0
 """For messages on their way, and to ask."""
+
+KNOWN = (
+    Known(
+        "All agents detect a killed agent and see it return; the report has the detection times",
+        "--workload=gossip --nemesis=kill:one --nodes=3 --rate=10 --time-limit=30",
+        "valid",
+        "https://www.serf.io/docs/internals/gossip.html",
+    ),
+    Known(
+        "Views agree after 20% packet loss; the report counts false positives (members seen as failed)",
+        "--workload=gossip --nemesis=network:loss --nodes=5 --rate=10 --time-limit=30",
+        "valid",
+        "https://arxiv.org/abs/1707.00788",
+    ),
+)
 
 
 class Serf(System):

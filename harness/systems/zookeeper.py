@@ -292,7 +292,7 @@ _CUT = "--nemesis=partition --nodes=3 --time-limit=20"
 
 KNOWN = (
     Known(
-        "A server that is cut off answers reads from what it has, and no write is lost",
+        "An isolated server serves stale reads, and no write is lost",
         "--workload=register --reads=stale --nemesis=partition:halves --nodes=3 --time-limit=20",
         "allowed",
         _INTERNALS,
@@ -306,13 +306,13 @@ KNOWN = (
         "https://aphyr.com/posts/291-jepsen-zookeeper",
     ),
     Known(
-        "No sequence node has the number of another one",
+        "Sequence nodes have unique numbers",
         f"--workload=ids {_CUT}",
         "valid",
         "https://zookeeper.apache.org/doc/r3.8.0/zookeeperProgrammers.html",
     ),
     Known(
-        "Each holder of a lock has a greater transaction id than all before it",
+        "Transaction ids work as fencing tokens for locks",
         f"--workload=lock {_CUT}",
         "valid",
         "https://zookeeper.apache.org/doc/r3.8.0/recipes.html#sc_recipes_Locks",

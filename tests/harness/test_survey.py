@@ -2,22 +2,47 @@
 
 from __future__ import annotations
 
-import argparse
 from pathlib import Path
 
-from splitbrain.harness.survey import Seen, _write, known
+import pytest
+
+from splitbrain.harness import registry
+from splitbrain.harness.cli import main
+from splitbrain.harness.survey import Row, Run, write
+
+
+def row(system: str, expected: str, *outcomes: str) -> Row:
+    known = next(one for _, one in registry.known([system]) if one.expected == expected)
+    runs = [
+        Run(folder="set/1", version="1.0", outcome=one, matches=one == expected, findings=["7 was lost"])
+        for one in outcomes
+    ]
+    return Row(system=system, known=known, runs=runs)
 
 
 def test_a_survey_of_one_system_leaves_the_others_and_the_page_around_the_table(tmp_path: Path) -> None:
     table = tmp_path / "page.md"
     table.write_text("Before.\n\n| system | old |\n|---|---|\n| gone | x |\n\nAfter.\n")
-    options = argparse.Namespace(store=tmp_path / "store", table=table)
-    for name in ("redis", "etcd"):
-        _, one = next(known([name]))
-        seen = Seen(system=name, sentence=one.sentence, run=one.run, expected="valid", source=one.source)
-        seen.outcomes, seen.confirmed = ["valid", "invalid"], False
-        _write(options, [seen])
+    for system in ("redis", "etcd"):
+        write(row(system, "valid", "valid", "invalid"), tmp_path / "store", table)
     text = table.read_text()
     assert text.startswith("Before.\n\n| system |") and text.endswith("|\n\nAfter.\n")
-    assert "gone" not in text and "**valid, invalid**" in text
-    assert text.index("| etcd |") < text.index("| redis |"), "as the registry has them"
+    assert "gone" not in text and "**valid, invalid; expected valid**" in text
+    assert text.index("| etcd 1.0 |") < text.index("| redis 1.0 |"), "as the registry has them"
+    assert "(page-reports.md#2-redis)" in text
+    assert "7 was lost" in (tmp_path / "page-reports.md").read_text().partition("## 2. redis")[2]
+
+
+def test_a_table_in_the_store_links_to_the_full_reports(tmp_path: Path) -> None:
+    write(row("etcd", "valid", "valid"), tmp_path, tmp_path / "survey.md")
+    assert "[1](./set/1/report.html)" in (tmp_path / "survey.md").read_text()
+
+
+def test_a_later_run_that_shows_the_weakness_hides_no_false_alarm() -> None:
+    assert row("etcd", "allowed", "valid", "allowed").confirmed
+    assert not row("etcd", "allowed", "invalid", "allowed").confirmed
+
+
+def test_a_survey_of_nothing_is_no_success(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["survey", "memory", f"--store={tmp_path}"]) == 64
+    assert "no row is selected" in capsys.readouterr().err

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain import workloads
+from splitbrain.harness import registry
 from splitbrain.harness.command_line import NIGHTLY
 from splitbrain.harness.night import order, plan
 from splitbrain.harness.night.record import EntryRecord, NightRecord, PlanRecord, RunRecord
@@ -52,6 +53,18 @@ def test_the_built_in_plan_is_everything_and_options_hold_for_all_of_it() -> Non
     assert {(entry.world, entry.system) for entry in made.entries} == {("memory", "memory")}
 
 
+def test_the_built_in_plan_has_every_row_of_the_survey() -> None:
+    rows = [(entry.system, entry.known) for entry in plan.read(None, [], seed=7).entries if entry.known]
+    assert rows == list(registry.known(()))
+
+
+def test_options_select_rows_and_only_the_known_weakness_is_excused(tmp_path: Path) -> None:
+    (tmp_path / "night.toml").write_text("survey = true")
+    (entry,) = plan.read(tmp_path / "night.toml", ["--system=nats", "--nemesis=power:majority"], 7).entries
+    entry.runs = [RunRecord(outcome="invalid", expected=True), RunRecord(outcome="crashed")]
+    assert entry.failures == ["crashed"]
+
+
 def test_what_cannot_be_done_is_planned_and_skipped_with_its_reason(tmp_path: Path) -> None:
     made = read(
         tmp_path,
@@ -71,7 +84,7 @@ def test_what_cannot_be_done_is_planned_and_skipped_with_its_reason(tmp_path: Pa
     [
         ("budget = ", "night.toml: Invalid value"),
         ('budget = "soon"\n[[runs]]', "night.toml: budget: must be a time like"),
-        ("seed = 3", "night.toml: no key 'seed'; there are budget and"),
+        ("seed = 3", "night.toml: no key 'seed'; there are budget, survey and"),
         ("budget = 60", r"night.toml: the plan has no runs: add a \[\[runs\]\]"),
         (
             "[[runs]]\n[[runs]]\nnodess = 3",

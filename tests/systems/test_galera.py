@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.galera import KNOWN, Galera
-from splitbrain.harness.systems.known import Known
-from tests.systems.seen import show
+from splitbrain.harness.systems.galera import Galera
 
 pymysql = pytest.importorskip("pymysql")
 
@@ -45,9 +42,3 @@ def test_only_what_was_undone_has_certainly_not_happened(
 def test_a_variable_has_one_of_its_values() -> None:
     wrong = replace(OPTIONS, extra={"innodb_snapshot_isolation": "MAYBE"})
     assert Galera().missing(wrong) == "--setting=innodb_snapshot_isolation=MAYBE: there are OFF, ON"
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("known", [one for one in KNOWN if one.short], ids=lambda one: one.sentence)
-def test_it_shows_what_is_known_of_it(known: Known, tmp_path: Path) -> None:
-    show("galera", known, tmp_path)

@@ -3,14 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from pathlib import Path
-
-import pytest
 
 from splitbrain.harness.systems import Options
-from splitbrain.harness.systems.known import Known
-from splitbrain.harness.systems.patroni import KNOWN, Patroni
-from tests.systems.seen import show
+from splitbrain.harness.systems.patroni import Patroni
 
 OPTIONS = Options(("n1", "n2", "n3"), servers=3)
 
@@ -24,9 +19,3 @@ def test_a_failover_keeps_all_that_was_acknowledged_only_in_synchronous_mode() -
 def test_a_mode_is_true_or_false() -> None:
     wrong = replace(OPTIONS, extra={"synchronous_mode": "yes"})
     assert Patroni().missing(wrong) == "--setting=synchronous_mode=yes: it is true or false"
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("known", KNOWN, ids=lambda one: one.sentence)
-def test_it_shows_what_is_known_of_it(known: Known, tmp_path: Path) -> None:
-    show("patroni", known, tmp_path)

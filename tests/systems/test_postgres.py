@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -12,9 +11,7 @@ import pytest
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.known import Known
-from splitbrain.harness.systems.postgres import KNOWN, Postgres
-from tests.systems.seen import lost, on_disk, show
+from splitbrain.harness.systems.postgres import Postgres
 
 psycopg = pytest.importorskip("psycopg")
 
@@ -94,19 +91,3 @@ def test_an_isolation_level_that_there_is_not_is_refused_with_those_that_there_a
     assert Postgres().missing(wrong) == (
         "--setting=isolation=chaos: there are serializable, repeatable-read, read-committed"
     )
-
-
-@pytest.mark.nightly
-@pytest.mark.parametrize("known", [one for one in KNOWN if one.short], ids=lambda one: one.sentence)
-def test_it_shows_what_is_known_of_it(known: Known, tmp_path: Path) -> None:
-    show("postgres", known, tmp_path)
-
-
-@pytest.mark.nightly
-def test_what_a_killed_server_lost_is_in_none_of_its_files(tmp_path: Path) -> None:
-    """But for those that were being written: each client may have one in the log without its commit."""
-    (known,) = (one for one in KNOWN if "synchronous_commit=off" in one.run)
-    show("postgres", known, tmp_path)
-    missing, there = lost(tmp_path / "latest"), on_disk(tmp_path / "latest")
-    assert missing - there
-    assert len(missing & there) <= 10

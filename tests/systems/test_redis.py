@@ -1,27 +1,33 @@
-"""Redis' adapter: outcomes, settings, and a run whose losses are on no disk."""
+"""Redis' adapter: outcomes, settings, and collections."""
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 import socket
 import subprocess
 import time
 from collections.abc import Iterator
+from functools import partial
+from itertools import islice
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
-from splitbrain.harness import registry, store
+from splitbrain.checkers.linearizability.linearizable import Linearizable
+from splitbrain.harness import registry
+from splitbrain.harness.generator import Operation
+from splitbrain.harness.history import History, Op
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.harness.systems.redis import RedisKV
-from tests import sessions
-from tests.end_to_end.test_redis import known, on_disk
+from splitbrain.workloads.data_types import CollectionClient, Log, MutableSet, PriorityQueue, Stack
 
 redis = pytest.importorskip("redis")
 pytestmark = pytest.mark.skipif(shutil.which("redis-server") is None, reason="redis-server is not installed")
 
-SUITE = Path(__file__).parents[2] / "harness" / "test_promises.py"
 NODES = ("n1", "n2", "n3")
 
 
@@ -116,11 +122,26 @@ def test_a_wrong_setting_is_told_in_a_sentence(setting: tuple[str, str], told: s
     assert registry.system("redis").missing(options) == told
 
 
-@pytest.mark.nightly
-def test_what_a_failover_loses_is_on_no_disk(tmp_path: Path) -> None:
-    options = ("--system=redis", "--workload=set", "--nemesis=partition", "--nodes=3", "--time-limit=15")
-    ran = sessions.run(str(SUITE), *options, "--seed=1", cwd=tmp_path)
-    run = (tmp_path / "store" / "latest").resolve()
-    (verdict,) = (one for one in store.read_results(run).verdicts if one.checker == "set-full")
-    assert verdict.valid == "allowed", ran.stdout
-    assert verdict.details["lost"] == len(known(run) - on_disk(run)) > 0
+@pytest.mark.parametrize(
+    "workload", [Stack(), PriorityQueue(), Log(), MutableSet()], ids=lambda one: one.name
+)
+@pytest.mark.parametrize("flushed", [False, True])
+def test_collections_are_linearizable_unless_data_is_lost(workload: Any, flushed: bool, port: int) -> None:
+    kv = RedisKV([])
+    client = CollectionClient(SimpleNamespace(apply=partial(asyncio.to_thread, kv.apply), close=None))
+    events: list[Op] = []
+
+    def record(type_: Any, operation: Operation, value: Any) -> None:
+        at = len(events)
+        events.append(
+            Op(index=at, time=at, type=type_, process=0, f=operation.f, key=operation.key, value=value)
+        )
+
+    for number, operation in enumerate(islice(workload.generator(None), 60)):
+        if flushed and number == 30:
+            kv._do("FLUSHALL")
+        record("invoke", operation, operation.value)
+        record("ok", operation, asyncio.run(client.invoke(operation)))
+    kv.close()
+    verdict = Linearizable(workload.model).check(History(events))
+    assert verdict.valid == ("invalid" if flushed else "valid"), verdict.summary
