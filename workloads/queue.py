@@ -29,6 +29,8 @@ from splitbrain.harness.worlds import Cluster
 QUEUE = "queue"
 ENQUEUES_PER_DEQUEUE = 2
 """The queue grows, so that there is something that can be lost."""
+BACKLOG_SECONDS = 15.0
+"""It stops growing when the final drain would take this long: the run limits the time for that."""
 
 
 class Queue(Workload):
@@ -45,7 +47,7 @@ class Queue(Workload):
     """The default is "at-least-once". A guarantee may come with an order: "exactly-once,producer"."""
 
     def generator(self, test: Test) -> Source:
-        return _in_and_out()
+        return _in_and_out(BACKLOG_SECONDS * test.rate)
 
     def final_generator(self, test: Test) -> Source:
         return gen.each_thread(Emptying())
@@ -66,11 +68,14 @@ class Queue(Workload):
         )
 
 
-def _in_and_out() -> Iterator[Operation]:
+def _in_and_out(backlog_max: float) -> Iterator[Operation]:
+    backlog = 0
     for element in itertools.count():
         yield Operation("enqueue", element, QUEUE)
-        if element % ENQUEUES_PER_DEQUEUE == 0:
+        if element % ENQUEUES_PER_DEQUEUE == 0 or backlog >= backlog_max:
             yield Operation("dequeue", None, QUEUE)
+        else:
+            backlog += 1
 
 
 class Emptying(msgspec.Struct, frozen=True):

@@ -5,18 +5,23 @@ that loses writes does not."""
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Mapping
+from itertools import islice
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from splitbrain.harness.cli import main
 from splitbrain.harness.generator import Operation
+from splitbrain.harness.run import FINAL_TIMEOUT
 from splitbrain.harness.store import read_results
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.workloads._atomic import Open
 from splitbrain.workloads.bank import ACCOUNTS, BEGINNING, BankClient
+from splitbrain.workloads.queue import Queue
 
 
 def run(workload: str, store: Path, *more: str) -> Any:
@@ -52,6 +57,13 @@ def test_a_store_that_loses_writes_does_not(workload: str, found: str, tmp_path:
     results = run(workload, tmp_path, "--setting=fault=lose-writes")
     assert results.outcome == "invalid"
     assert found in results.summary
+
+
+def test_the_queue_of_a_long_run_can_be_drained_in_the_final_phase() -> None:
+    test: Any = SimpleNamespace(rate=10.0)
+    operations: Any = Queue().generator(test)
+    an_hour = Counter(operation.f for operation in islice(operations, 36_000))
+    assert 0 < (an_hour["enqueue"] - an_hour["dequeue"]) / test.rate < FINAL_TIMEOUT
 
 
 class Database:
