@@ -142,14 +142,14 @@ KNOWN = (
     ),
     Known(
         "A healthy cluster serves stale reads",
-        "--workload=register --nodes=3 --time-limit=15",
+        "--workload=register --nodes=3 --rate=500 --time-limit=15",
         "allowed",
         "https://jepsen.io/blog/2026-03-16-mariadb-galera-cluster-12.1.2",
         shown="Stale read",
     ),
     Known(
         "Killing one node loses no acknowledged write",
-        "--workload=set --nodes=3 --nemesis=kill:one --time-limit=30",
+        "--workload=set --nodes=3 --nemesis=kill:one --rate=30 --time-limit=90 --interval=44",
         "valid",
         KEPT.source,
     ),

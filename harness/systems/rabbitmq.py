@@ -62,7 +62,7 @@ KNOWN = (
     Known(
         "A classic mirrored queue has two masters during a partition, and autoheal discards the confirmed "
         "messages of one",
-        "--workload=queue --nemesis=partition:leader --nodes=3 --rate=30 --time-limit=80 --interval=39 "
+        "--workload=queue --nemesis=partition:leader --nodes=2 --rate=30 --time-limit=60 --interval=29 "
         "--setting=queue=classic-mirrored --setting=partitions=autoheal",
         "invalid",
         "https://aphyr.com/posts/315-jepsen-rabbitmq",

@@ -202,10 +202,12 @@ class ZooKeeperKV:
         try:
             while level:
                 asked = [(path, self._client.get_async(path)) for path in level]
-                below = [(path, self._client.get_children_async(path)) for path in level]
+                below = []
                 for path, answer in asked:
                     data, stat = self._get(answer)
                     found[path[1:]] = data.decode(), stat.mzxid
+                    if stat.numChildren:
+                        below.append((path, self._client.get_children_async(path)))
                 level = [f"{path}/{name}" for path, answer in below for name in self._get(answer)]
         except NoNodeError as error:
             raise Refused("nodes vanish meanwhile") from error
@@ -307,7 +309,7 @@ KNOWN = (
     ),
     Known(
         "Sequence nodes have unique numbers",
-        f"--workload=ids {_CUT}",
+        f"--workload=ids {_CUT} --rate=30",
         "valid",
         "https://zookeeper.apache.org/doc/r3.8.0/zookeeperProgrammers.html",
     ),
