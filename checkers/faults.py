@@ -66,13 +66,12 @@ class Faults:
         effective = [fault for fault in done if hits(fault.value)]
         clients = _Clients(history)
         down = {condition.begin_ns: condition.dead | condition.paused for condition in conditions(history)}
-        accounts = [
-            self._account(fault, clients, down.get(fault.begin_ns, frozenset()))
-            for fault in effective[:FAULTS_MAX]
-        ]
+        accounts = [self._account(fault, clients, down) for fault in effective[:FAULTS_MAX]]
         details: dict[str, Any] = {"faults": accounts} if accounts else {}
         if len(effective) > FAULTS_MAX:
             details["faults not told"] = len(effective) - FAULTS_MAX
+        if len(done) > len(effective):
+            details["faults without effect"] = len(done) - len(effective)
         kinds = {fault.kind for fault in effective}
         missing = [" or ".join(sorted(asked)) for asked in self.asked if not asked & kinds]
         cut_short = not len(history) or int(history.time[-1]) < self.time_limit * 1e9
@@ -124,25 +123,31 @@ class Faults:
 
     # --- Fault by fault
 
-    def _account(self, fault: Fault, clients: _Clients, down: frozenset[str]) -> dict[str, Any]:
+    def _account(self, fault: Fault, clients: _Clients, down: Mapping[int, frozenset[str]]) -> dict[str, Any]:
         """One fault, as JSON: when, who led (in seconds since it began), and what each side's clients did.
 
-        `down`: nodes that were dead or paused when it had begun.
+        `down`: the nodes that are dead or paused, from each moment on.
         """
         value = fault.value if isinstance(fault.value, dict) else {}
         target = meant(value)
         if target is not None and "note" in value:  # whom it hit is not who was meant
             target += f" ({value['note']})"
+        stopped = {
+            node for at, nodes in down.items() if fault.begin_ns <= at < fault.end_ns for node in nodes
+        }
         sides = []
-        for name, nodes in self._sides(fault, down):
+        for name, nodes in self._sides(fault, down.get(fault.begin_ns, frozenset())):
             count = clients.count(fault.begin_ns, fault.end_ns, nodes)
             side = {"side": name, "nodes": list(nodes), "begun": count.begun, "ok": count.ok}
             if count.first_ok_ns is not None:
                 side["first ok"] = round((count.first_ok_ns - fault.begin_ns) / 1e9, 3)
+            if name in ("majority", "no majority", "spared") and stopped.intersection(nodes):
+                side["down"] = sorted(stopped.intersection(nodes))
             sides.append(side)
         return {
             "fault": fault.kind,
             **({"target": target} if target is not None else {}),
+            **({"clocks": value["clocks"]} if "clocks" in value else {}),
             "at": round(fault.begin_ns / 1e9, 3),
             "seconds": round((fault.end_ns - fault.begin_ns) / 1e9, 3),
             "sides": sides,
@@ -165,7 +170,10 @@ class Faults:
             in_majority = frozenset[str]().union(*larger)
             if larger:
                 yield "majority", [node for node in self.nodes if node in in_majority]
-            yield "minority", [node for node in self.nodes if node not in in_majority]
+            yield (
+                "minority" if larger else "no majority",
+                [node for node in self.nodes if node not in in_majority],
+            )
             return
         hit = {*value.get("nodes", ()), *value.get("clocks", ()), value.get("leader")}
         hit |= {node for link in value.get("links", ()) for node in link}

@@ -304,7 +304,7 @@ class _Set:
         return _words.seconds(self.history, op.index)
 
     def _by(self, op: Op) -> str:
-        return f" by {op.node}" if op.node else f" by process {op.process}"
+        return f" (client at {op.node})" if op.node else f" (process {op.process})"
 
 
 def _more(count: int) -> str:

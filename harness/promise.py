@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 OUTCOME = "splitbrain"
 """The property of a test's report that tells name, outcome and, in lines, the figures of the run."""
 
+_LARGE_BYTES = 100_000_000
 _FAULTS_SHOWN = 4
 """In the summary, of each run."""
 
@@ -93,7 +94,14 @@ def tell(properties: list[tuple[str, object]], name: str, directory: Path, resul
     told = f"{results.operations:>7,} ops in {results.seconds:5.1f} s  {_report(directory)}"
     allowed = [results.summary] if results.outcome == "allowed" else []
     properties.append(
-        (OUTCOME, [name, results.outcome, [told, *allowed, *_unexpected(results), *_faults(results)]])
+        (
+            OUTCOME,
+            [
+                name,
+                results.outcome,
+                [told, *allowed, *_unexpected(results), *_faults(results), *_size(directory)],
+            ],
+        )
     )
 
 
@@ -137,15 +145,22 @@ def _promise(directory: Path) -> str | None:
 
 
 def _unexpected(results: Results) -> list[str]:
-    """What a reader has to know, also where it does not count: that nobody served any more, that faults
-    came without their moment, and which operations the system lacks."""
-    dead = [problem.message for problem in results.problems if problem.kind == "recovery"]
-    return dead + [
-        str(one.details[name])
-        for one in results.verdicts
-        for name in ("moment", "untested")
-        if name in one.details
-    ]
+    """Events that a reader must know of, even if they do not change the outcome."""
+    lines = [problem.message for problem in results.problems if problem.kind in ("recovery", "crash")]
+    for verdict in results.verdicts:
+        lines += [str(verdict.details[name]) for name in ("moment", "untested") if name in verdict.details]
+        if idle := verdict.details.get("faults without effect"):
+            lines.append(f"{idle} of the faults had no effect")
+    return lines
+
+
+def _size(directory: Path) -> list[str]:
+    """A warning if the nodes left much data."""
+    with suppress(OSError):
+        size = sum(file.lstat().st_blocks * 512 for file in directory.glob("nodes/*/data/**/*"))
+        if size > _LARGE_BYTES:
+            return [f"the nodes' data takes {size / 1e6:,.0f} MB; `splitbrain clean` deletes old runs"]
+    return []
 
 
 def _faults(results: Results) -> list[str]:

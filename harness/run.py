@@ -56,7 +56,7 @@ from splitbrain.harness.store import StoreError
 from splitbrain.harness.systems import LEADER_SECONDS, Replicated, has_settled, tail_of_log
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Environment, Follower, Script, Test
-from splitbrain.harness.worlds import Cluster, InjectionError, OnDemand, SetupError, World, WorldError
+from splitbrain.harness.worlds import Cluster, Exit, InjectionError, OnDemand, SetupError, World, WorldError
 
 ProblemKind = Literal[
     "violation", "setup", "injection", "crash", "harness", "store", "no-success", "recovery", "interrupted"
@@ -178,6 +178,7 @@ class _Run:
         self.reducing = False
         self.interpreter: Interpreter | None = None
         self.seen_bugs: set[str] = set()
+        self._last_words: dict[tuple[str, str], str] = {}
         self.errors: dict[str, str] = {}
         """Of each function's operations, why the last one that failed did."""
         self.served = 0
@@ -204,6 +205,7 @@ class _Run:
             if isinstance(self.world, OnDemand):
                 self.world.needed = self.test.nemesis.capabilities
             cluster = await self.world.open(self.test.nodes, self._nodes_directory(), self.test.seed)
+            cluster.on_exit(lambda exit_: self._note_exit(cluster, exit_))
             cluster.on_violation(self._violated)
             try:
                 await self._start_system(cluster)
@@ -593,6 +595,10 @@ class _Run:
         if self.interpreter is not None:
             self.interpreter.fail(error)
 
+    def _note_exit(self, cluster: Cluster, exit_: Exit) -> None:
+        if not exit_.expected:
+            self._last_words[exit_.node, exit_.status] = tail_of_log(cluster, exit_.node, 1).strip()
+
     def _judge_exits(self, cluster: Cluster) -> None:
         for exit_ in cluster.exits:
             if exit_.lost:
@@ -602,6 +608,8 @@ class _Run:
         for (node, status), count in crashes.items():
             times = f" {count} times" if count > 1 else ""
             said = tail_of_log(cluster, node, 1).strip()
+            if cluster.running(node) or sum(one.node == node for one in cluster.exits) > count:
+                said = self._last_words.get((node, status), said)  # a later process has written since
             self._problem(
                 "crash", f"{node} ended on its own{times}: {status} (log: {cluster.log(node)}) {said}"
             )

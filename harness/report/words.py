@@ -252,6 +252,7 @@ def fault_line(fault: Mapping[str, Any]) -> str:
     """One of them in a line: "partition of the leader for 4.0 s: majority 165 of 192 operations ok, ..."."""
     sides = ", ".join(
         f"{side['side']} ({_names(side['nodes'])}) {side['ok']:,} of {side['begun']:,} ok"
+        + (f" ({_names(side['down'])} down meanwhile)" if "down" in side else "")
         for side in fault["sides"]
     )
     led = leaders_text(fault["leaders"])
@@ -260,6 +261,8 @@ def fault_line(fault: Mapping[str, Any]) -> str:
 
 def fault_name(fault: Mapping[str, Any]) -> str:
     """Its kind, and whom it was to hit: "partition, leader"."""
+    if "clocks" in fault:
+        return f"{fault['fault']} ({fault_text((), fault)})"
     return f"{fault['fault']} {fault['target']}" if "target" in fault else str(fault["fault"])
 
 
@@ -270,7 +273,7 @@ def leaders_text(leaders: Sequence[tuple[float, str | None]]) -> str:
     (_, first), *later = leaders
     shown = "".join(f", {node or 'nobody'} after {duration_text(at)}" for at, node in later[:3])
     more = f", and {len(later) - 3} more changes" if len(later) > 3 else ""
-    return f"{first or 'nobody'} led{shown}{more}"
+    return (f"{first} led" if first else "no leader seen") + shown + more
 
 
 def fault_text(nodes: Sequence[str], value: Any) -> str:

@@ -38,7 +38,7 @@ CAPABILITIES: Mapping[str, str] = {
     "kill": "SIGKILL a node's process",
     "pause": "SIGSTOP and SIGCONT a node's process",
     "cut": "drop what one node sends another, per direction",
-    "power": "cut a node's power: what it has not synced is lost or torn",
+    "power": "cut a node's power",
     "crash point": "cut a node's power at an exact step of writing a certain record",
     "flush trap": "cut a node's power at an exact step of its next flush",
     "loss": "lose some of what one node sends another, per direction",

@@ -204,3 +204,17 @@ def test_the_smaller_half_and_the_larger_are_told_apart_by_the_servers() -> None
         ("minority", ["n1", "n2"]),
     ]
     assert len(list(Condition(0, 0, cut=frozenset((a, b) for a, b in HALVES["cut"])).components(NODES))) == 2
+
+
+def test_a_majority_is_told_with_the_nodes_that_another_fault_took_from_it() -> None:
+    verdict = judge(CUT, (3.0, "start-kill", {"nodes": ["n2", "n3"]}), HEAL)
+    assert verdict.details["faults"][0]["sides"][0]["down"] == ["n2", "n3"]
+
+
+def test_all_nodes_together_are_no_minority() -> None:
+    verdict = judge((1.5, "start-kill", {"nodes": ["n2", "n3"]}), CUT, HEAL)
+    assert [side["side"] for side in verdict.details["faults"][1]["sides"]] == ["no majority"]
+
+
+def test_faults_without_effect_are_counted() -> None:
+    assert judge(CUT, HEAL, (8.0, "start-kill", {"nodes": []})).details["faults without effect"] == 1

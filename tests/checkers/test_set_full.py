@@ -32,7 +32,8 @@ def test_an_acknowledged_element_missing_from_the_final_read_is_lost(recorded: R
     verdict = SetFull().check(recorded(*ADDED, *read(4, [1])))
     assert verdict.valid == "invalid"
     assert verdict.summary == (
-        "Lost: 2 was acknowledged at 3.000 s by n1, and is missing from the read that began at 4.000 s by n2."
+        "Lost: 2 was acknowledged at 3.000 s (client at n1), and is missing from the read that began at "
+        "4.000 s (client at n2)."
     )
     assert verdict.evidence[0].operations == [2, 3, 4, 5]
     assert verdict.evidence[0].details["elements"] == [2]

@@ -424,6 +424,19 @@ def test_an_agent_that_ends_on_its_own_is_a_crash(bench: Bench) -> None:
     assert any("ended on its own: exit status 1 (log: " in problem.message for problem in result.problems)
 
 
+def test_a_crash_quotes_the_process_that_crashed_and_not_its_successor(bench: Bench) -> None:
+    def crash(environment: Environment) -> None:
+        cluster: Any = environment.cluster
+        cluster.log("n1").write_text("out of memory\n")
+        cluster.crash("n1", "exit status 1")
+        cluster.log("n1").write_text("out of memory\nready\n")
+        cluster._running.add("n1")
+
+    bench.change(nemesis=faulty(crash))
+    result, _ = bench.drive()
+    assert any(problem.message.endswith("n1| out of memory") for problem in result.problems)
+
+
 def test_crashes_of_one_kind_are_told_once_with_their_number(bench: Bench) -> None:
     def crash(environment: Environment) -> None:
         environment.cluster.exits += [Exit("n1", "exit status 1", expected=False)] * 3
