@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shlex
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -31,6 +30,14 @@ PATIENCE_SECONDS = 2.0
 """For an element; the library itself would wait for ever."""
 START_SECONDS = 180.0
 """Three virtual machines that load a broker each take half a minute of two processors."""
+
+START = """rm -f erl_crash.dump
+"$@"
+status=$?
+grep -qs '^Slogan.*application_start_failure' erl_crash.dump && exec "$@"
+exit $status"""
+"""A failed boot is retried once: 3.10 has a race on busy machines (`ensure_working_fhc`). The server's script
+may exit with 0 then, so the crash dump decides."""
 
 SETTINGS: Mapping[str, tuple[str, ...]] = {
     "queue": ("quorum", "classic-mirrored"),
@@ -108,8 +115,6 @@ class RabbitMQ(System):
         await cluster.write(node, "enabled_plugins", b"[].")
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        """One that fails is started once more, as Debian's service does: 3.10 has a race with itself when it
-        starts on a busy machine (`ensure_working_fhc`)."""
         home = cluster.home(node)
         environment = {
             "HOME": home,
@@ -122,8 +127,7 @@ class RabbitMQ(System):
             "RABBITMQ_LOG_BASE": home,
             "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": f"-setcookie {COOKIE} +sbwt none",
         }
-        command = shlex.join(options.agent or [SERVER])
-        await cluster.start(node, ["sh", "-c", f"{command} || exec {command}"], environment)
+        await cluster.start(node, ["sh", "-c", START, "sh", *(options.agent or [SERVER])], environment)
 
     async def form(self, cluster: Cluster, options: Options) -> None:
         async def not_ready(node: str) -> str:

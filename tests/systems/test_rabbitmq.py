@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import subprocess
+from pathlib import Path
+
 import pytest
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
-from splitbrain.harness.systems.rabbitmq import RabbitMQ, outcomes
+from splitbrain.harness.systems.rabbitmq import START, RabbitMQ, outcomes
 
 NODES = ("n1", "n2", "n3")
 
@@ -35,3 +38,13 @@ def test_a_wrong_setting_is_answered_with_the_right_ones() -> None:
     ):
         said = RabbitMQ().missing(Options(NODES, servers=3, extra={name: value}))
         assert said is not None and value in said and known in said
+
+
+@pytest.mark.parametrize(("slogan", "starts"), [("application_start_failure", 2), ("out of memory", 1)])
+def test_only_a_failed_boot_is_retried_though_it_exits_with_0(
+    slogan: str, starts: int, tmp_path: Path
+) -> None:
+    server = ["sh", "-c", f"echo started; echo Slogan: {slogan} > erl_crash.dump"]
+    assert (
+        subprocess.check_output(["sh", "-c", START, "sh", *server], cwd=tmp_path).count(b"started") == starts
+    )
