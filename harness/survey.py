@@ -220,7 +220,7 @@ def _table(rows: Sequence[Row], links: Sequence[str]) -> Iterator[str]:
     for row, link in zip(rows, links, strict=True):
         known = row.known
         source = f"[source]({known.source})" if "://" in known.source else known.source
-        system = f"{row.system} {row.runs[-1].version}".strip() if row.runs else row.system
+        system = " ".join([row.system, *sorted({run.version for run in row.runs if run.version})])
         cells = [system, f"{known.sentence} ({source})", f"`{known.run}`", known.expected, _found(row), link]
         yield f"| {' | '.join(cell.replace('|', '/') for cell in cells)} |"
 
