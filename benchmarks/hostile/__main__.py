@@ -7,7 +7,8 @@ handle, an input that takes more than a second of processor time, memory growth,
 (`targets.Target.audit`). `--corpus` keeps the findings, and the inputs that reached new code.
 
 Raft trusts its peers. A server stops on purpose when a well-formed Raft message proves that safety is broken,
-such as a second leader in one term. The target `raft` forges such messages, and counts these stops apart.
+such as a second leader in one term, or when it cannot read what its leader has committed. The target `raft`
+forges such messages, and counts these stops separately.
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ with atheris.instrument_imports(include=["splitbrain"]):
     import splitbrain.impl.program  # noqa: F401
 
 from splitbrain.impl.raft import InvariantViolation
+from splitbrain.impl.state import StateError
 
 from .mutation import Mutator
 from .targets import TARGETS
@@ -104,7 +106,7 @@ class Campaign:
                 target.audit(self._sandbox)
                 self._sandbox = target.start()
         except Exception as error:
-            if self._name == "raft" and isinstance(error, InvariantViolation):
+            if self._name == "raft" and isinstance(error, InvariantViolation | StateError):
                 self._stops += 1
             else:
                 self._record(error, data)
@@ -130,7 +132,11 @@ class Campaign:
         print(
             f"{self._name:<15}{self._sent:>10,} inputs {time.process_time():>5.0f} s {edges:>6} edges   "
             f"slowest {self._slowest * 1000:>4.0f} ms   memory {self._blocks:>+8,} blocks",
-            *([f"    {self._stops:,} stops at a violated invariant of Raft"] if self._stops else []),
+            *(
+                [f"    {self._stops:,} deliberate stops after messages of a forged leader"]
+                if self._stops
+                else []
+            ),
             *(f"    {place}: {text}" for place, text in self._findings.items()),
             sep="\n",
             flush=True,
