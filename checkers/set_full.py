@@ -3,6 +3,7 @@
 Verifies
     from operations `add` (an element) and `read` (all elements), for each key by itself:
     - no element is *lost*: acknowledged (or seen), then missing, and in no read that ended after that;
+      with `converges`, also: acknowledged, and missing from any read that late;
     - nothing *unexpected*: what is read had been asked to be added before the read ended, and not refused;
     - nothing *duplicated* within one read;
     - with `linearizable`, no read is *stale*: none that began after an element was known misses it.
@@ -22,6 +23,7 @@ Complexity
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
@@ -45,10 +47,19 @@ class SetFull:
     linearizable: bool = False
     initial: Any = None
     """The elements that every set held at first, or a map that has them by key."""
+    converges: float | None = None
+    """Seconds after the last add and the last fault, from which on every read must be complete."""
 
     @property
     def name(self) -> str:
         return "set-full"
+
+    def _settled(self, history: History) -> float:
+        """The time from which on no node may lag."""
+        if self.converges is None:
+            return math.inf
+        changes = (op.time for op in history.ops if op.f == "add" or op.f.startswith(("start-", "stop-")))
+        return max(changes, default=0) + self.converges * 1e9
 
     def check(self, history: History) -> Verdict:
         sets: dict[Any, _Set] = {}
@@ -64,8 +75,9 @@ class SetFull:
                 if invoke.key not in sets:
                     sets[invoke.key] = _Set(invoke.key, history, first.get(invoke.key) or ())
                 sets[invoke.key].record(invoke, completion)
+        settled = self._settled(history)
         for one in sets.values():
-            one.judge()
+            one.judge(settled)
         total: Counter[str] = Counter()
         evidence: list[Evidence] = []
         latencies: list[float] = []
@@ -139,9 +151,13 @@ class _Element:
     """The last completion of a read that saw it."""
     looked_for: bool = False
     """A read began after its acknowledgement."""
+    overdue: bool = False
+    """A read missed it when no node might lag any more."""
 
     @property
     def lost(self) -> bool:
+        if self.overdue and self.acknowledged is not None:
+            return True
         return bool(self.missing) and self.last_seen < self.missing[-1][0].index
 
 
@@ -174,7 +190,7 @@ class _Set:
         if element.known is None or completion.index < element.known:
             element.known, element.acknowledged = completion.index, completion
 
-    def judge(self) -> None:
+    def judge(self, settled: float) -> None:
         views: list[tuple[Op, Op, set[Any]]] = []
         for invoke, completion in self.reads:
             values = [hashable(value) for value in completion.value or ()]
@@ -203,6 +219,7 @@ class _Set:
                 at += 1
             for token in expected - view:
                 self.elements[token].missing.append((invoke, completion))
+                self.elements[token].overdue = invoke.time >= settled
         last_read = views[-1][0].index if views else -1
         for element in self.elements.values():
             element.looked_for = element.acknowledged is not None and last_read > element.acknowledged.index

@@ -57,6 +57,8 @@ class Stats:
             ok = int((operations.outcome == OK).sum())
             summary = f"{ok} of {len(operations)} operations succeeded."
         if lacking:
-            details["untested"] = f"Not tested: the system has no {', '.join(lacking)}."
+            details["untested"] = (
+                f"The system has no {', '.join(lacking)}: only the other operations were tested."
+            )
             summary += f" {details['untested']}"
         return Verdict(checker=self.name, valid=valid, summary=summary, details=details)

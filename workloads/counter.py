@@ -33,7 +33,11 @@ class Counter(Workload):
         return gen.mix(gen.repeat(Operation("add", 1, KEY)), gen.repeat(Operation("read", None, KEY)))
 
     def final_generator(self, test: Test) -> Source:
-        return once_settled(test, gen.until_ok(gen.repeat(Operation("read", None, KEY))))
+        reads = once_settled(test, gen.until_ok(gen.repeat(Operation("read", None, KEY))))
+        if test.promise is None or test.promise.staleness is None:
+            return reads
+        # Only the final reads are judged. Earlier reads must not have brought the nodes up to date for them.
+        return gen.then(gen.each_thread(Operation("add", 1, KEY)), reads)
 
     def probe(self) -> Operation:
         return Operation("read", None, KEY)

@@ -49,7 +49,7 @@ class Set(Workload):
     def checkers(self, test: Test) -> Sequence[Checker]:
         return (
             # Without consistent reads nobody promises that a read is fresh, but nothing may be lost.
-            SetFull(linearizable=test.fresh),
+            SetFull(linearizable=test.fresh, converges=test.promise.staleness if test.promise else None),
             Availability(test.system.recovery_bound(test.options)),
             Stats(),
             Performance(),

@@ -78,7 +78,13 @@ window.drawProtocol = ({nodes, steps, faults, broken, evidence, messages, looked
     }
     $("[type=range]").max = Math.max(shown.length - 1, 0);
     story();
-    go(Math.max(0, shown.findLastIndex((step) => step.at <= before)));
+    go(stepAt(before, before === broken));
+  }
+
+  // The last step up to a time. The history's events are answers that have reached their clients.
+  function stepAt(seconds, isAnswer) {
+    const answered = (step) => laneOf(step.to) === "clients" && step.arrived <= seconds;
+    return shown.findLastIndex(messages && isAnswer ? answered : (step) => step.at <= seconds);
   }
 
   // The messages that have all these words, and the replies to them. A number has to match as a whole.
@@ -304,7 +310,7 @@ window.drawProtocol = ({nodes, steps, faults, broken, evidence, messages, looked
       const item = element("li"), button = element("button", tone, text);
       button.type = "button";
       button.title = time(when);
-      button.addEventListener("click", () => go(shown.findLastIndex((step) => step.at <= when)));
+      button.addEventListener("click", () => go(stepAt(when, tone !== "done")));
       item.append(button);
       return item;
     }));

@@ -57,7 +57,7 @@ def add(commands: Any) -> None:
         "--runs",
         type=count,
         metavar="N",
-        help="how many runs it may take (default: 1500; 40 of real processes)",
+        help="how many runs it may take (default: 1500; 80 of real processes)",
     )
     shrink.add_argument("--out", type=Path, metavar="FILE", help="where the small scenario goes")
     _add_plan(shrink, workload="register")
@@ -267,6 +267,9 @@ def _shrink(options: argparse.Namespace) -> int:
         sys.stderr.write(f"\r{runs:5} runs: {scenario.size()}".ljust(79))
         sys.stderr.flush()
 
+    def on_exhausted(runs: int) -> None:
+        sys.stderr.write(f"\nstopped after {runs} runs (--runs); to go on: splitbrain shrink {out}")
+
     path, record, interrupted = Path(options.scenario), None, False
     try:
         if options.scenario.isdecimal():
@@ -289,7 +292,7 @@ def _shrink(options: argparse.Namespace) -> int:
             scenario = simulate_seed(record).scenario
         if scenario.world != "sim":
             sys.stderr.write(f"shrinking {scenario.size()} on real processes; Ctrl-C keeps the best so far\n")
-        small = shrink(scenario, runs_max=options.runs, on_progress=on_progress)
+        small = shrink(scenario, runs_max=options.runs, on_progress=on_progress, on_exhausted=on_exhausted)
     except (NotFailing, UnknownName, NemesisError) as error:
         return _complain(f"splitbrain shrink: {error}", USAGE_ERROR)
     except KeyboardInterrupt:

@@ -38,10 +38,11 @@ from splitbrain.harness.spec import node_names
 
 RUNS_MAX = 1500
 """How many runs a shrink may take: some minutes."""
-REAL_RUNS_MAX = 40
+REAL_RUNS_MAX = 80
 """The same on real processes."""
 STEP_SECONDS = 0.2
 """Between two steps on real processes that are not to race."""
+MARGIN_SECONDS = 1.0
 REAL_ATTEMPTS = 3
 """How often real processes get the chance to fail as they did."""
 
@@ -122,9 +123,10 @@ def shrink(
     runs_max: int | None = None,
     on_progress: Callable[[Scenario, int], None] = lambda scenario, runs: None,
     enough: Callable[[], bool] = lambda: False,
+    on_exhausted: Callable[[int], object] = lambda runs: None,
 ) -> Scenario:
     """The smallest scenario found that fails as this one does, once `enough` says so or nothing makes it
-    smaller. Raises NotFailing."""
+    smaller. `on_exhausted` hears if the runs are used up first. Raises NotFailing."""
     real = scenario.world != "sim"
     played = _reproduced(scenario) if real else play(scenario)
     if played.shown is None:
@@ -134,18 +136,17 @@ def shrink(
         msgspec.structs.replace(scenario, failure=played.shown), played, runs_max, on_progress, enough
     )
     if real:
-        _keep_the_evidence(state)
-        if state.best.operations == scenario.operations:
-            _cut_the_end(state)
         _repeat(state, _ON_REAL_PROCESSES)
-        return state.best
-    _cut_the_end(state)
-    _drop_other_keys(state)
-    _repeat(state, _REDUCTIONS)
-    state.entropies = range(ENTROPIES)
-    _repeat(state, _REDUCTIONS)
-    state.entropies = range(0)
-    _repeat(state, (*_SIMPLIFICATIONS, *_REDUCTIONS))
+    else:
+        _cut_the_end(state)
+        _drop_other_keys(state)
+        _repeat(state, _REDUCTIONS)
+        state.entropies = range(ENTROPIES)
+        _repeat(state, _REDUCTIONS)
+        state.entropies = range(0)
+        _repeat(state, (*_SIMPLIFICATIONS, *_REDUCTIONS))
+    if state.runs >= runs_max:
+        on_exhausted(state.runs)
     return state.best
 
 
@@ -183,7 +184,6 @@ def _cut_the_end(state: Shrinking) -> None:
         operations=[one for one in state.best.operations if one.at <= end],
         faults=[one for one in state.best.faults if one.at <= end],
         time_limit=min(state.best.time_limit, round(end + 0.1, 1)),
-        recovered=state.best.recovered if state.best.world == "sim" else 0.0,
     )
 
 
@@ -228,6 +228,24 @@ def _keep_the_evidence(state: Shrinking) -> None:
             scenario, operations=operations, faults=faults, time_limit=end + STEP_SECONDS
         )
         if state.try_(_spaced(few, shortest, math.inf)):
+            return
+
+
+def _keep_its_surroundings(state: Shrinking) -> None:
+    """Only the operations up to shortly after the evidence; if that will do, also from shortly before it."""
+    played, scenario = state.played, state.best
+    if played.evidence is None or not played.evidence.operations:
+        return
+    times = [played.history.ops[event].time / 1e9 for event in played.evidence.operations]
+    end = max(times) + MARGIN_SECONDS
+    for start in (min(times) - MARGIN_SECONDS, 0.0):
+        operations = [one for one in scenario.operations if start <= one.at <= end]
+        if len(operations) < len(scenario.operations) and state.change(
+            operations=operations,
+            faults=[one for one in scenario.faults if one.at <= end],
+            time_limit=min(scenario.time_limit, round(end + STEP_SECONDS, 1)),
+            recovered=0.0,
+        ):
             return
 
 
@@ -503,6 +521,7 @@ _REDUCTIONS: Sequence[Callable[[Shrinking], None]] = (
 
 _ON_REAL_PROCESSES: Sequence[Callable[[Shrinking], None]] = (
     _keep_the_evidence,
+    _keep_its_surroundings,
     _drop_other_keys,
     _close_gaps,
     _drop_the_rest_of_the_run,

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from splitbrain.checkers.counter import Counter
+from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness import protocol
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.simulation.scenario import Fault, Scenario, play, read
@@ -81,7 +82,10 @@ def test_a_register_without_cas_is_judged_and_the_verdict_says_what_was_not_test
         "--setting=availability=total",
     )
     assert results.outcome == "valid", results
-    assert "Not tested: the system has no cas." in (tmp_path / "latest" / "report.html").read_text()
+    assert (
+        "The system has no cas: only the other operations were tested."
+        in (tmp_path / "latest" / "report.html").read_text()
+    )
 
 
 @real
@@ -208,3 +212,11 @@ def test_of_a_counter_that_is_right_at_last_only_late_reads_count() -> None:
     open_ = (1, "invoke", 2, "add", 1)  # it may count, and hides nothing
     two = ((7, "invoke", 1, "read", None), (7, "ok", 1, "read", 5))
     assert Counter(converges=5.0).check(history(*added, open_, *two)).valid == "invalid"
+
+
+def test_a_node_that_lacks_an_element_at_last_has_lost_it_though_the_last_reader_has_it() -> None:
+    added = ((0, "invoke", 0, "add", 1), (1, "ok", 0, "add", 1))
+    lacks: Any = ((7, "invoke", 1, "read", None), (7, "ok", 1, "read", []))
+    has = ((8, "invoke", 0, "read", None), (8, "ok", 0, "read", [1]))
+    assert SetFull(converges=5.0).check(history(*added, *lacks, *has)).valid == "invalid"
+    assert SetFull(converges=6.5).check(history(*added, *lacks, *has)).valid == "valid"
