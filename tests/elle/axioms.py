@@ -296,7 +296,7 @@ def _listed(reads: list[tuple[Txn, Did]], appended: set[Any]) -> set[tuple[Any, 
     found = set()
     for txn, read in reads:
         there = [one for one in _elements(read) if not _is_just_added(txn, read, ("append", *one))]
-        found |= {(a, b) for at, b in enumerate(there) for a in there[:at]}
+        found |= {(a, b) for at, b in enumerate(there) for a in there[:at] if a != b}
         found |= {(a, b) for a in there for b in appended - set(there) if b[0] == read[1]}
     return found
 
