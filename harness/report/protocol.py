@@ -11,6 +11,7 @@ from splitbrain.harness.protocol import Step
 from splitbrain.harness.report.shades import Lasting
 from splitbrain.harness.report.words import value_text
 from splitbrain.harness.store import Results
+from splitbrain.harness.verdict import Evidence
 
 MESSAGES_MAX = 20_000
 """More would slow the page down. The run's folder has the rest."""
@@ -63,9 +64,9 @@ def _traffic(steps: Sequence[Step], nodes: Sequence[str], results: Results | Non
 
 def _evidence(results: Results | None, history: History | None) -> list[dict[str, Any]]:
     """The answers that show the broken promise, for the story."""
-    if results is None or history is None:
+    if results is None or history is None or (evidence := _first_evidence(results)) is None:
         return []
-    answers = [op for index in _events(results) if (op := history.ops[index]).type == "ok"]
+    answers = [op for index in sorted(evidence.operations) if (op := history.ops[index]).type == "ok"]
     return [{"at": op.time / 1e9, "text": _answer(op)} for op in answers[-EVIDENCE_MAX:]]
 
 
@@ -74,10 +75,9 @@ def _answer(op: Op) -> str:
     return f"{op.node} answers {op.f}{key}: {value_text(op.value, 24)}"
 
 
-def _events(results: Results) -> list[int]:
-    """Those of the first evidence of each broken promise."""
-    broken = [verdict for verdict in results.verdicts if verdict.valid in ("invalid", "allowed")]
-    return sorted({index for verdict in broken for one in verdict.evidence[:1] for index in one.operations})
+def _first_evidence(results: Results) -> Evidence | None:
+    broken = (verdict for verdict in results.verdicts if verdict.valid in ("invalid", "allowed"))
+    return next((one for verdict in broken for one in verdict.evidence if one.operations), None)
 
 
 def _end(fault: Lasting, history: History | None) -> float:
@@ -87,12 +87,12 @@ def _end(fault: Lasting, history: History | None) -> float:
 
 
 def _broken(steps: Sequence[Step], results: Results | None, history: History | None) -> float | None:
-    """When the promise broke: where everything stopped, or else at the end of what shows it."""
+    """When the promise broke: where everything stopped, or else where the accused operation ended."""
     if results is None:
         return None
     if any(problem.kind == "violation" for problem in results.problems):
         return max((step.at for step in steps if not step.ended), default=None)
-    shown = _events(results)
-    if history is None or not shown:
+    if history is None or (evidence := _first_evidence(results)) is None:
         return None
-    return int(history.time[max(shown)]) / 1e9
+    ends = history.operations.complete[history.operations.invoke == evidence.accused]
+    return int(history.time[ends[0] if len(ends) and ends[0] >= 0 else max(evidence.operations)]) / 1e9
