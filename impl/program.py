@@ -117,7 +117,7 @@ class Program:
                 names = await dns.serve(agent, ports)
                 try:
                     await agent.start()
-                    self._watches.configure(agent.config.watches)
+                    self._watches.configure(agent.config.watches, agent.tokens.default)
                     _handle_signals(agent, api)
                     await agent.run()
                 finally:
@@ -150,7 +150,7 @@ class Program:
         agent.config = config
         agent.tokens.configure(config.acl)
         agent.limits.configure(config.rate_limits)
-        self._watches.configure(config.watches)
+        self._watches.configure(config.watches, agent.tokens.default)
         self.set_log_level(config.log_level)
         log.info("read the configuration again")
         if waiting:

@@ -15,6 +15,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
+from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
@@ -107,11 +109,13 @@ class Heard:
         """Those of that name; of any, if it is empty."""
         return [one for one in self._events if name in ("", one[1].name)]
 
-    async def others(self, name: str, index: int, timeout_ns: int) -> None:
-        """Return when the list has another index, or after so long."""
+    async def others(
+        self, name: str, index: int, timeout_ns: int, visible: Callable[[str], bool] = lambda name: True
+    ) -> None:
+        """Return when the list of events with visible names has another index, or after so long."""
         try:
             async with asyncio.timeout(timeout_ns / 1e9):
-                while list_index(self.named(name)) == index:
+                while list_index([one for one in self.named(name) if visible(one[1].name)]) == index:
                     await self._changed.wait()
         except TimeoutError:
             pass
@@ -160,7 +164,9 @@ async def _fire(exchange: Exchange) -> Response:
     try:
         await exchange.ask(Fire(name, msgspec.msgpack.encode(event)), at_once=True)
     except RequestFailed as error:  # Consul says no more of it, and 500 of a token that nobody knows
-        if error.code is Code.DENIED and "Permission denied" in str(error):
+        if error.code is not Code.DENIED:
+            raise
+        if "Permission denied" in str(error):
             raise HttpError(403, "Permission denied") from error
         raise RequestFailed(str(error)) from error
     return exchange.json(_json(0, event))
@@ -171,7 +177,8 @@ async def _list(exchange: Exchange) -> Response:
     options = parse_options(exchange.query)
     heard = exchange.agent.events
     if options.min_index:
-        await exchange.while_there(heard.others(name, options.min_index, wait_ns(options)))
+        visible = partial((await exchange.authority()).may, Access.READ, "event")
+        await exchange.while_there(heard.others(name, options.min_index, wait_ns(options), visible))
     authority = await exchange.authority()
     named = heard.named(name)
     events = [one for one in named if authority.may(Access.READ, "event", one[1].name)]

@@ -101,7 +101,12 @@ class KeyringOperation(Inquiry[list[Ring]], frozen=True, tag="Internal.KeyringOp
     async def _ask_elsewhere(self, server: Standing, datacenter: str) -> list[Ring]:
         there = msgspec.structs.replace(self, here_only=True, options=DEFAULT)
         options = msgspec.structs.replace(self.options, datacenter=datacenter)
-        return (await server.request(there, options)).result
+        try:
+            return (await server.request(there, options)).result
+        except RequestFailed as error:
+            if error.is_rate_limited:  # that code promises no effect, but the pools here were asked
+                raise RequestFailed(f"{datacenter}: {error}") from error
+            raise
 
 
 def _complaint(rings: list[Ring]) -> str:

@@ -40,6 +40,7 @@ INTERVAL_NS = 60 * SECOND_NS
 SMALL = 128
 """Members. In a larger cluster everybody looks less often."""
 RETRY_NS = 3 * SECOND_NS
+LIMITED_TRIES = 10
 SETTLING_SECONDS = 1.0
 LOOK_NS = SECOND_NS
 """How often what has been critical for long is looked for."""
@@ -368,8 +369,18 @@ class Local:
     async def _request(self, request: Request[Result], token: str | None = None) -> Reply[Result]:
         """In the agent's own name, unless it is somebody else's. Raises RequestFailed."""
         options = Options(token=self._tokens.agent if token is None else token)
-        reply: Reply[Result] = await self._ask(request, options)
-        return reply
+        tries = 0
+        while True:
+            try:
+                reply: Reply[Result] = await self._ask(request, options)
+                return reply
+            except RequestFailed as error:
+                # A sync that started over would spend each new token of the limit on its first read.
+                tries += 1
+                if not error.is_rate_limited or tries == LIMITED_TRIES:
+                    raise
+                log.warning("the catalog is behind this agent: %s", error)
+            await self._ports.clock.sleep(SECOND_NS)
 
     def _token_of(self, row: Service | Check) -> str:
         defined = {*map(_of, self._config.services), *map(_of, self._config.checks)}

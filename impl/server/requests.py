@@ -179,6 +179,10 @@ class RequestFailed(Exception):
         self.code = code
 
     @property
+    def is_rate_limited(self) -> bool:
+        return self.code in (Code.RETRY_ELSEWHERE, Code.RETRY_LATER)
+
+    @property
     def may_be_tried_again(self) -> bool:
         """Whatever was asked for."""
         return self.code in (Code.NO_LEADER, Code.BUSY)

@@ -32,13 +32,18 @@ class Watches:
     def __init__(self, agent: Agent, ports: Ports) -> None:
         self._api = Application(agent)
         self._ports = ports
+        self._default_token = ""
         self._running: list[tuple[Watch, asyncio.Task[None]]] = []
 
-    def configure(self, watches: Sequence[Watch]) -> None:
-        """Run exactly these. An unchanged watch goes on, so its handler may reload the agent."""
+    def configure(self, watches: Sequence[Watch], default_token: str = "") -> None:
+        """Run exactly these. An unchanged watch goes on, so its handler may reload the agent.
+
+        A watch without a token starts over if the agent's default token has changed, and so have its rights.
+        """
+        same_rights, self._default_token = default_token == self._default_token, default_token
         new, kept = list(watches), []
         for watch, task in self._running:
-            if watch in new:
+            if watch in new and (watch.token or same_rights):
                 new.remove(watch)
                 kept.append((watch, task))
             else:

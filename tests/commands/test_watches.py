@@ -27,7 +27,8 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def flags(folder: Path) -> list[str]:
-    first = f'watches = [{{ type = "key", key = "a", args = ["sh", "-c", "cat >>{folder}/seen; exit 3"] }}]'
+    args = f'["sh", "-c", "cat >>{folder}/seen; exit 3"]'
+    first = f'watches = [{{ type = "key", key = "a", token = "{TOKEN}", args = {args} }}]'
     acl = f'acl {{ enabled = true, tokens {{ initial_management = "{TOKEN}" }} }}'
     return [f"-config-dir={folder}", f"-hcl={first}", f"-hcl={acl}"]
 
@@ -168,3 +169,11 @@ def test_a_command_shows_why_a_large_body_is_refused(typed: Any, tmp_path: Path)
 def test_a_wrong_watch_is_refused(watch: str, error: str) -> None:
     with pytest.raises(BrokenConfig, match=f"watches, number 1: .*{error}"):
         load(["-dev", f"-hcl=watches = [{{ {watch} }}]"], {})
+
+
+def test_a_watch_without_a_token_starts_over_with_a_new_default_token(configure: Any, tmp_path: Path) -> None:
+    watches = [{"type": "key", "key": "unchanged", "handler": f"cat >>{tmp_path}/seen"}]
+    configure(watches=watches)
+    lines(tmp_path / "seen", 1)
+    configure(watches=watches, acl={"tokens": {"default": TOKEN}})
+    assert lines(tmp_path / "seen", 2) == [None, None]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any
 
 import msgspec
@@ -99,3 +100,15 @@ def test_a_malformed_request_is_refused(server: Sandbox, data: bytes) -> None:
 def test_a_service_with_a_huge_number_can_be_read(server: Sandbox) -> None:
     request(server, seeds.request("PUT /v1/agent/service/register", {"Name": "a", "Port": 2**63}))
     assert b"ContentHash" in request(server, b"GET /v1/agent/service/a\n\n")
+
+
+def test_an_event_that_a_client_may_not_see_does_not_end_its_wait() -> None:
+    sandbox = Sandbox(
+        acl=replace(TRUSTING["acl"], default_allows=False, tokens=replace(TRUSTING["acl"].tokens, default=""))
+    )
+    try:
+        assert b"200 OK" in request(sandbox, f"PUT /v1/event/fire/a?token={seeds.TOKEN}\n\n".encode())
+        assert b"200 OK" in request(sandbox, f"GET /v1/event/list?index=1&token={seeds.TOKEN}\n\n".encode())
+        assert request(sandbox, b"GET /v1/event/list?index=1\n\n") == b""
+    finally:
+        sandbox.stop()

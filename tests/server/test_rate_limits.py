@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from hostile.sandbox import Sandbox
@@ -12,7 +13,7 @@ from hostile.targets import request
 from splitbrain.impl.acl.config import AclConfig
 from splitbrain.impl.command_line import load
 from splitbrain.impl.config import RateLimitConfig
-from splitbrain.impl.features import COMMANDS, QUERIES
+from splitbrain.impl.features import COMMANDS, QUERIES, keyring
 from splitbrain.impl.server.rate_limits import EXEMPT
 from splitbrain.impl.server.requests import Code, RequestFailed
 from splitbrain.impl.server.server_port import BETWEEN_SERVERS
@@ -82,3 +83,25 @@ async def test_limits_hold_for_client_agents_and_do_not_trigger_the_down_policy(
         client.agent.limits.configure(RateLimitConfig(rpc_rate=0, rpc_max_burst=0))
         with pytest.raises(RequestFailed, match="ACL not found"):
             await client.agent.authority("forged")
+
+
+def test_the_catalog_catches_up_under_the_smallest_burst(server: Sandbox) -> None:
+    limit(server, "rpc_rate = 100, rpc_max_burst = 1")
+    request(server, b'PUT /v1/agent/service/register\n\n{"Name": "web"}')
+    server.wait(10)
+    assert b'"web"' in request(server, b"GET /v1/catalog/services\n\n")
+
+
+def test_a_refused_event_says_that_it_was_not_fired(server: Sandbox) -> None:
+    limit(server, "rpc_rate = 0, rpc_max_burst = 0")
+    assert statuses(server, "PUT /v1/event/fire/deploy") == [429]
+
+
+@pytest.mark.anyio
+async def test_a_keyring_change_that_another_datacenter_limits_does_not_claim_to_have_no_effect() -> None:
+    limited = AsyncMock(side_effect=RequestFailed("rate limit exceeded", Code.RETRY_ELSEWHERE))
+    with pytest.raises(RequestFailed, match="dc2") as refusal:
+        await keyring.KeyringOperation("install-key").answer(
+            Mock(pools=[], datacenters=lambda: ["dc2"], request=limited)
+        )
+    assert not refusal.value.is_rate_limited
