@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterator, Sequence
+from typing import Literal
 from uuid import UUID
 
 from splitbrain.impl.config import AgentConfig
@@ -47,6 +48,8 @@ SILENT_NS = 2 * SECOND_NS
 REMOVAL_TIMEOUT_NS = 5 * SECOND_NS
 """How long a server that leaves waits to be taken out of the cluster (Consul: raftRemoveGracePeriod)."""
 
+Obstacle = Literal["unreachable", "mistaken", "foreign"]
+
 log = logging.getLogger("agent.server")
 
 
@@ -54,7 +57,7 @@ class Identify(Inquiry[Identity], frozen=True, tag="Membership.Identify"):
     """Who are you? A leader asks, before it adds a server."""
 
     cluster: str
-    """The leader's own; "" if somebody else asks."""
+    """The leader's own, so that a server of another cluster logs the conflict; "" if there is no news."""
 
     async def answer(self, server: Standing) -> Identity:
         identity = server.identity()
@@ -90,8 +93,8 @@ class Membership:
         """Those that it showed once and shows no more: they failed long ago, or the operator has had
         enough."""
         self._probation = Probation(0, 0)
-        self._refused: set[str] = set()
-        """Whom it makes no sense to add: told once."""
+        self._refused: dict[str, Obstacle] = {}
+        """Why a server was not added, by its id. The leader asks again and again, and logs only a change."""
         driver.observers.configuration.append(self._changed.set)
 
     def members_changed(self) -> None:
@@ -224,13 +227,17 @@ class Membership:
 
     async def _is_ours(self, server: ServerInfo, own_cluster: str) -> bool:
         """Whether it answers at its address, is who it is said to be, and of no other cluster."""
+        told = self._refused.get(server.id) == "foreign"
         try:
             async with asyncio.timeout(ANSWER_SECONDS):
-                identity = await self._router.ask(server.address, Identify(own_cluster))
+                identity = await self._router.ask(server.address, Identify("" if told else own_cluster))
         except (Unreachable, ConnectionLost, RequestFailed, TimeoutError) as error:
-            return self._refuse(server, f"it cannot be reached at {server.text}: {error or 'no answer'}")
+            why = f"it cannot be reached at {server.text}: {str(error) or 'no answer'}"
+            return self._refuse(server, "unreachable", why)
         if (identity.id, identity.datacenter) != (server.id, self._config.datacenter):
-            return self._refuse(server, f"{server.text} is {identity.id} of {identity.datacenter}")
+            return self._refuse(
+                server, "mistaken", f"{server.text} is {identity.id} of {identity.datacenter}"
+            )
         core = self._driver.core
         if identity.cluster:
             ours = identity.cluster == own_cluster
@@ -240,13 +247,13 @@ class Membership:
             ours = identity.era == core.era and not known.isdisjoint(identity.peers)
         if identity.peers and not ours:
             why = f"it is of another cluster ({identity.cluster}): empty its data directory to add it"
-            return self._refuse(server, why)
-        self._refused.discard(server.id)
+            return self._refuse(server, "foreign", why)
+        self._refused.pop(server.id, None)
         return True
 
-    def _refuse(self, server: ServerInfo, why: str) -> bool:
-        if server.id not in self._refused:
-            self._refused.add(server.id)
+    def _refuse(self, server: ServerInfo, obstacle: Obstacle, why: str) -> bool:
+        if self._refused.get(server.id) != obstacle:
+            self._refused[server.id] = obstacle
             log.error("server %s (%s) is not added: %s", server.name, server.id, why)
         return False
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections import Counter
 from dataclasses import replace
 from functools import partial
 from types import SimpleNamespace
@@ -23,6 +24,7 @@ from splitbrain.impl.features.operator import (
 )
 from splitbrain.impl.gossip import serf_messages, wire
 from splitbrain.impl.raft import Raft, Role
+from splitbrain.impl.server import membership
 from splitbrain.impl.server.requests import RequestFailed
 
 pytestmark = pytest.mark.anyio
@@ -159,7 +161,19 @@ async def test_another_datacenter_and_another_product_are_refused(cluster: Any) 
         assert list(server.statuses()) == ["s1"]
 
 
-async def test_two_clusters_that_meet_stay_two_and_say_so(cluster: Any, eventually: Any, caplog: Any) -> None:
+async def test_two_clusters_that_meet_stay_two_and_say_so_once(
+    cluster: Any, eventually: Any, caplog: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Each question of the other leader was an error in the log, up to five a second."""
+    monkeypatch.setattr(membership, "LOOK_AGAIN_NS", 10_000_000)
+    asked: Counter[str] = Counter()
+    answer = membership.Identify.answer
+
+    async def counting(inquiry: membership.Identify, server: Any) -> Any:
+        asked[server.identity().id] += 1
+        return await answer(inquiry, server)
+
+    monkeypatch.setattr(membership.Identify, "answer", counting)
     async with cluster(0) as c:
         one, other = (c.add_node(name, server=True, bootstrap_expect=1, join=()) for name in ("s1", "s2"))
         await c.start()
@@ -167,12 +181,9 @@ async def test_two_clusters_that_meet_stay_two_and_say_so(cluster: Any, eventual
             await eventually(lambda node=node: node.leads, "it leads")
             await node.put("whose", node.name.encode())
         await one.agent.join([other.host])
-        await eventually(
-            lambda: (
-                sum("not added: it is of another cluster" in one.getMessage() for one in caplog.records) == 2
-            ),
-            "both leaders say so",
-        )
+        await eventually(lambda: len(asked) == 2 and min(asked.values()) > 3, "both leaders ask again")
+        assert caplog.text.count("not added: it is of another cluster") == 2
+        assert caplog.text.count("wants this server") == 2
         assert [await node.get("whose") for node in (one, other)] == [b"s1", b"s2"]
         assert all(len(node.voters) == 1 for node in (one, other))
 

@@ -240,8 +240,10 @@ async def test_a_quorum_that_was_given_up_comes_back_and_changes_nothing(
         assert {node.agent.raft.era for node in lost} == {0}
         assert leader.voters == {node.config.node_id for node in left}
 
+        # An empty server joins the first leader that asks, and the usurper leads until its lease runs out.
+        for node in lost:
+            await node.stop()
         back = lost[0]
-        await back.stop()
         shutil.rmtree(back.directory)
         back.config = replace(back.config, node_id=back.config.node_id[:-2] + "99", bootstrap_expect=0)
         await back.start()
