@@ -186,7 +186,7 @@ class Client:
         return response
 
     def _silent(self, error: Exception) -> Silent:
-        return Silent(f"no agent answers at {self.base}: {error or type(error).__name__}")
+        return Silent(f"no agent answers at {self.base}: {str(error) or type(error).__name__}")
 
 
 class _Connection(http.client.HTTPConnection):

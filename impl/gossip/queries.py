@@ -129,7 +129,7 @@ def decode_relay(payload: bytes) -> tuple[Address, str, bytes]:
         unpacker.feed(payload[1:])
         header = Fields("relay", unpacker.unpack())
     except wire.MSGPACK_ERRORS as error:
-        raise Malformed(f"relay: not msgpack: {error or type(error).__name__}") from None
+        raise Malformed(f"relay: not msgpack: {str(error) or type(error).__name__}") from None
     to = Fields("relay", header.raw("DestAddr"))
     address = wire.address_of(to.address("IP"), to.integer("Port", 0xFFFF))
     return address, header.text("DestName"), payload[1 + unpacker.tell() :]

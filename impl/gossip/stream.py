@@ -128,7 +128,7 @@ class StreamReader:
         except msgpack.OutOfData:
             return _MISSING
         except wire.MSGPACK_ERRORS as error:
-            raise Malformed(f"not msgpack: {error or type(error).__name__}") from None
+            raise Malformed(f"not msgpack: {str(error) or type(error).__name__}") from None
 
     def _next_undecoded(self) -> bytes | None:
         """The bytes of the next msgpack value of a push/pull, None while it is not whole."""
@@ -137,7 +137,7 @@ class StreamReader:
         except msgpack.OutOfData:
             return None
         except wire.MSGPACK_ERRORS as error:
-            raise Malformed(f"not msgpack: {error or type(error).__name__}") from None
+            raise Malformed(f"not msgpack: {str(error) or type(error).__name__}") from None
         start, self._whole = self._whole, self._unpacker.tell()
         return bytes(self._body[start : self._whole])
 

@@ -311,7 +311,7 @@ def unpack(data: bytes, array_max: int = _ARRAY_MAX) -> object:
     try:
         return msgpack.unpackb(data, raw=True, max_array_len=array_max)
     except MSGPACK_ERRORS as error:
-        raise Malformed(f"not msgpack: {error or type(error).__name__}") from None
+        raise Malformed(f"not msgpack: {str(error) or type(error).__name__}") from None
 
 
 MSGPACK_ERRORS = (ValueError, TypeError, OverflowError, RecursionError, msgpack.UnpackException)

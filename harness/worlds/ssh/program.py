@@ -56,7 +56,7 @@ class Program:
             self.channel.settimeout(patience or ANSWER_SECONDS)
             self.channel.exec_command(_command(remote.host))
         except (paramiko.SSHException, OSError, EOFError) as error:
-            raise Lost(f"no command can be run there: {error or 'the connection was lost'}") from error
+            raise Lost(f"no command can be run there: {str(error) or 'the connection was lost'}") from error
 
     def say(self, message: object) -> None:
         self.write(json.dumps(message).encode() + b"\n")
