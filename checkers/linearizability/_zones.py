@@ -141,10 +141,12 @@ def select(
             if value != NOTHING:
                 # Neighbours stay neighbours: values mostly count upwards, and memory is read in order.
                 mixed = np.uint64(value) + (np.uint64(value) >> np.uint64(14)) * np.uint64(0x9E3779B97F4A7C15)
-                mixed += np.uint64(key[i]) * np.uint64(0xBF58476D1CE4E5B9)
+                # Keys that share a value part at the second probe. An odd stride reaches every slot.
+                scattered = (np.uint64(key[i]) + (mixed >> np.uint64(14))) * np.uint64(0xBF58476D1CE4E5B9)
+                stride = np.int64(scattered >> np.uint64(32)) | 1
                 slot = np.int64(mixed & np.uint64(capacity - 1))
                 while slots[slot] >= 0 and (value_of[slots[slot]] != value or in_key[slots[slot]] != key[i]):
-                    slot = (slot + 1) & (capacity - 1)
+                    slot = (slot + stride) & (capacity - 1)
                 if slots[slot] < 0:
                     slots[slot] = total
                     value_of[total], in_key[total] = value, key[i]
