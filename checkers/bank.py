@@ -90,7 +90,7 @@ class Bank:
             row, what = rounded[0]
             summary = (
                 f"Not decided: {_words.who(history, row)} {what}, and {len(rounded)} of {len(reads)} reads "
-                f"are off by so little that a machine may have rounded. Whole numbers, of cents, would tell."
+                "are off by so little that rounding may explain it. Use whole numbers, such as cents."
             )
         return Verdict(
             checker=self.name,

@@ -27,7 +27,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.history.order import Order, by_time, loosely
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
-UNDECIDED = "clocks were too coarse to say what came first of events at one time"
+UNDECIDED = "the clocks were too coarse to order events with equal times"
 
 
 class Found(Protocol):

@@ -119,8 +119,8 @@ class Counter:
         elif doubtful:
             valid = "unknown"
             summary = (
-                f"Not decided: {doubtful} of {total} reads are out of bounds by so little that a machine may "
-                f"have rounded. Whole numbers would tell."
+                f"Not decided: {doubtful} of {total} reads are out of bounds by so little that rounding may "
+                "explain it. Use whole numbers."
             )
         return Verdict(
             checker=self.name,

@@ -44,7 +44,7 @@ class Replicas:
             return Verdict(
                 checker=self.name,
                 valid="unknown",
-                summary="The nodes were not asked for their copies: the run ended before.",
+                summary="The run ended before the nodes were asked for their copies.",
             )
         value = completed.value
         nodes, silent, differing = value["nodes"], value.get("silent", {}), value.get("differing", 0)
@@ -71,7 +71,7 @@ class Replicas:
                 checker=self.name,
                 valid="unknown",
                 outcome="liveness",
-                summary=f"Not every node told what it has ({reasons}); the others have the same.",
+                summary=f"Not every node returned its copy ({reasons}); the other copies are equal.",
                 details=details,
             )
         return Verdict(

@@ -121,13 +121,13 @@ def _told(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
 
     if record.said is None:
         raise registry.UnknownName(
-            f"what {record.system} promises is not in the record of this run: it is too old to be judged "
-            "without the adapter"
+            f"this run's record is too old to list the promises of {record.system}: judging it needs the "
+            "adapter"
         )
     if record.workload not in workloads.registry():
         raise registry.UnknownName(
-            f"the workload {record.workload} is somebody's own, and nothing of a stranger's is run here: "
-            "judge the history by a --model"
+            f"the workload {record.workload} is not built in, and code that a report names is never run: "
+            "judge the history with --model"
         )
     chosen = workload(record.workload)
     kind = ToldReplicated if record.said.replicated else Told

@@ -163,7 +163,7 @@ def _parser() -> argparse.ArgumentParser:
     clean.add_argument(
         "--machines",
         action="store_true",
-        help="leave the store alone, and remove what killed runs left in every world: containers, networks, "
+        help="keep the store, and remove the leftovers of killed runs in every world: containers, networks, "
         "rules, images",
     )
     clean.add_argument(

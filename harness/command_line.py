@@ -375,8 +375,8 @@ def _check_world(options: Options) -> None:
     registry.system(system)
     if name != system and _IN_MEMORY in (name, system) and ":" not in name + system:
         raise WrongOption(
-            f"--system={system} cannot run in --world={name}: the memory world has no processes, and only "
-            f"the memory system needs none; use --system={_IN_MEMORY} with --world={_IN_MEMORY}, or neither"
+            f"--system={system} cannot run in --world={name}: the memory world and the memory system work "
+            f"only together; use --system={_IN_MEMORY} with --world={_IN_MEMORY}, or neither"
         )
 
 

@@ -112,7 +112,7 @@ def _drive(
         history = directory / "history.jsonl"
         if history.exists() and history.stat().st_size:
             judged = shlex.join(["splitbrain", "check", str(directory)])
-            progress.say(f"Ended without a verdict. What was recorded until then is judged by: {judged}")
+            progress.say(f"The run ended without a verdict. To judge its history so far, run: {judged}")
         raise KeyboardInterrupt from None
     finally:
         for follower in followers:

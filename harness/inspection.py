@@ -24,7 +24,7 @@ async def keep(broken: str, cluster: Cluster, say: Callable[[str], None], termin
     for node in cluster.nodes:
         say(f"  a shell on {node}: {cluster.enter(node)}")
     if not os.isatty(terminal):
-        say("Standard input is no terminal, so nobody is waited for: the cluster ends now.")
+        say("Standard input is not a terminal, so the cluster is shut down now.")
         return
     say("The cluster stays as it is, with its faults, until you press Enter or Ctrl-C.")
     await _enter_pressed(terminal)

@@ -83,7 +83,7 @@ def judge(
     if not verdicts:
         reasons.append(("unknown", "nothing was checked"))
     elif safety_only:
-        reasons.append(("valid", "Nothing that must never happen has happened; nothing else was asked."))
+        reasons.append(("valid", "No safety property was violated. Nothing else was checked."))
     outcome, summary = min(reasons, key=lambda reason: WEIGHT.index(reason[0]))
     counts = _counts(history)
     return Results(

@@ -45,7 +45,9 @@ class Progress:
 
     def phase(self, name: str) -> None:
         if name == "stopping":
-            self.say("Stopping: healing, and judging what there is. Ctrl-C again ends it now.")
+            self.say(
+                "Stopping: healing the faults and judging the history so far. Press Ctrl-C again to exit now."
+            )
         self._phase = name
         self._report()
 

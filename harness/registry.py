@@ -87,8 +87,8 @@ def find(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:
         lacking = sorted(member for member in members if not hasattr(made, member))
     if lacking:
         raise UnknownName(
-            f"{kind} {name!r} lacks {', '.join(lacking)}: splitbrain.{protocol.__name__} says what each "
-            "is for, and a class that inherits from it need not have what is optional"
+            f"{kind} {name!r} lacks {', '.join(lacking)}: splitbrain.{protocol.__name__} documents each "
+            "method, and its subclasses inherit the optional ones"
         )
     return made
 

@@ -69,7 +69,7 @@ async def _not_serving(test: Test, cluster: Cluster, node: str) -> str:
         raise
     except Exception as error:
         raise SetupError(
-            f"a client of {node} failed at `{operation.f}`: {raised(error)}. A client raises Refused for "
-            "what has not happened, Indeterminate where nobody knows, and nothing else"
+            f"a client of {node} failed at `{operation.f}`: {raised(error)}. A client must raise Refused if "
+            "the operation did not happen, and Indeterminate for any other error"
         ) from error
     return ""

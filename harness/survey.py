@@ -82,7 +82,9 @@ def add(commands: Any) -> None:
     survey.add_argument("-k", default="", metavar="TEXT", help="only rows with TEXT in sentence or options")
     survey.add_argument("--list", action="store_true", help="print the rows, and run nothing")
     survey.add_argument("--short", action="store_true", help="only a few quick rows")
-    survey.add_argument("--runs", type=count, default=RUNS, help=f"of each row, at most (default: {RUNS})")
+    survey.add_argument(
+        "--runs", type=count, default=RUNS, help=f"the most runs for each row (default: {RUNS})"
+    )
     survey.add_argument("--store", type=Path, default=Path("store"), help="folder of the results")
     survey.add_argument(
         "--table", type=Path, metavar="FILE.md", help=f"where the table goes (default: {TABLE} in the store)"

@@ -120,8 +120,8 @@ async def unpack(archive: bytes) -> tuple[Mapping[str, Any], bytes]:
         raise BrokenArchive(f"failed to decode snapshot metadata: {error}") from error
     if written_by != FORMAT:
         raise BrokenArchive(
-            "it is a snapshot of HashiCorp's Consul, whose state is in another format. "
-            "Take its keys along by `consul kv export` and `proconsul kv import`"
+            "it is a snapshot of HashiCorp's Consul, which uses another format. Move its keys with `consul "
+            "kv export` and `proconsul kv import`"
         )
     return meta, files[STATE]
 
@@ -142,9 +142,9 @@ async def _decompressed(archive: bytes) -> bytes:
     except zlib.error as error:
         raise BrokenArchive(f"failed to decompress snapshot: {error}") from error
     if not decompressor.eof:
-        raise BrokenArchive("failed to decompress snapshot: unexpected EOF: some of it is missing")
+        raise BrokenArchive("failed to decompress snapshot: unexpected EOF: the file is truncated")
     if decompressor.unused_data:
-        raise BrokenArchive("failed to decompress snapshot: something follows its end")
+        raise BrokenArchive("failed to decompress snapshot: data follows its end")
     return b"".join(pieces)
 
 

@@ -23,15 +23,13 @@ from splitbrain.impl.command import Flag, Given, Refused
 CLIENT_FLAGS = (
     Flag(
         "http-addr",
-        "Address and port of the agent, perhaps with http://, https:// or unix:// before it. Default: "
-        "CONSUL_HTTP_ADDR, or http://127.0.0.1:8500. With CONSUL_HTTP_SSL=true it is asked by HTTPS.",
+        "Address and port of the agent, optionally after http://, https:// or unix://. Default: "
+        "CONSUL_HTTP_ADDR, or http://127.0.0.1:8500. CONSUL_HTTP_SSL=true selects HTTPS.",
         value="address",
     ),
     Flag("token", "ACL token. Default: CONSUL_HTTP_TOKEN, or the agent's own."),
-    Flag("token-file", "File that has the token. Default: CONSUL_HTTP_TOKEN_FILE.", value="file"),
-    Flag(
-        "ca-file", "Certificates of the authorities that are trusted. Default: CONSUL_CACERT.", value="file"
-    ),
+    Flag("token-file", "File that contains the token. Default: CONSUL_HTTP_TOKEN_FILE.", value="file"),
+    Flag("ca-file", "Certificates of the trusted CAs. Default: CONSUL_CACERT.", value="file"),
     Flag("ca-path", "Folder of such certificates. Default: CONSUL_CAPATH.", value="folder"),
     Flag("client-cert", "Certificate to show to the agent. Default: CONSUL_CLIENT_CERT.", value="file"),
     Flag("client-key", "Its key. Default: CONSUL_CLIENT_KEY.", value="file"),
@@ -39,7 +37,7 @@ CLIENT_FLAGS = (
 )
 SERVER_FLAGS = (
     Flag("datacenter", "Datacenter to ask. Default: the agent's own.", value="name"),
-    Flag("stale", "Any server may answer, not the leader alone: sooner, but perhaps not the latest.", False),
+    Flag("stale", "Let any server answer. The answer may be stale.", False),
 )
 HTTP_FLAGS = (*CLIENT_FLAGS, *SERVER_FLAGS)
 """Of nearly every command: `flags=(..., *HTTP_FLAGS)`."""
@@ -229,7 +227,7 @@ def _token(given: Given) -> str:
 def _tls(ca_file: str, ca_path: str, certificate: str, key: str) -> ssl.SSLContext:
     """Raises Refused."""
     if bool(certificate) is not bool(key):
-        raise Refused("-client-cert and -client-key: one is of no use without the other")
+        raise Refused("-client-cert and -client-key must be given together")
     try:
         context = ssl.create_default_context(cafile=ca_file or None, capath=ca_path or None)
         if certificate:

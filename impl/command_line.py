@@ -62,17 +62,17 @@ _FLAGS: Mapping[str, tuple[str, Key]] = {key.flag: (name, key) for name, key in 
 """The flags that are keys of files as well, with these."""
 
 _OTHER_FLAGS: Mapping[str, Key] = {
-    "dev": Key(Kind.SWITCH, "Try things out: a server alone, on loopback, that keeps nothing"),
+    "dev": Key(Kind.SWITCH, "Development mode: a single server on loopback that stores nothing"),
     "config-file": Key(Kind.TEXTS, "Read this file, or all files of this directory"),
     "config-dir": Key(Kind.TEXTS, "The same"),
-    "config-format": Key(Kind.TEXT, "json or hcl, whatever the files are called"),
-    "hcl": Key(Kind.TEXTS, "A piece of a configuration file, which has the last word"),
+    "config-format": Key(Kind.TEXT, "json or hcl; overrides the files' extensions"),
+    "hcl": Key(Kind.TEXTS, "A fragment of HCL that overrides the configuration files"),
 }
 
 
 def usage() -> str:
     """What `proconsul agent -help` prints."""
-    lines = ["Usage: proconsul agent [flags]", "", "Run an agent until it is told to end.", ""]
+    lines = ["Usage: proconsul agent [flags]", "", "Run an agent until it is stopped.", ""]
     flags = {**_OTHER_FLAGS, **{flag: key for flag, (_, key) in _FLAGS.items()}}
     for flag, key in sorted(flags.items()):
         value = "" if key.kind is Kind.SWITCH else f"=<{_TAKES.get(key.kind, 'value')}>"
@@ -108,7 +108,7 @@ def parse_flags(arguments: Sequence[str]) -> CommandLine:
         argument = remaining.pop(0)
         flag, equals, value = argument.lstrip("-").partition("=")
         if not argument.startswith("-") or not (flag in _FLAGS or flag in others):
-            raise UsageError(f"unknown flag {argument!r}: `proconsul agent -help` has them all")
+            raise UsageError(f"unknown flag {argument!r}: `proconsul agent -help` lists all flags")
         name, key = _FLAGS.get(flag) or (flag, _OTHER_FLAGS[flag])
         if key.kind is Kind.SWITCH:
             value = value if equals else "true"
@@ -298,9 +298,7 @@ def _agent_config(settings: Settings, *, dev: bool) -> tuple[AgentConfig, set[st
         raise BrokenConfig("data_dir: must be given (-data-dir), unless with -dev")
     wan_name = f"{node_name}.{datacenter}"
     if server and wan_port >= 0 and len(wan_name.encode()) > NAME_BYTES_MAX:
-        raise BrokenConfig(
-            f"node_name: {wan_name!r}, as other datacenters know it, has more than {NAME_BYTES_MAX} bytes"
-        )
+        raise BrokenConfig(f"node_name: the WAN name {wan_name!r} has more than {NAME_BYTES_MAX} bytes")
     multiplier = read.count("performance.raft_multiplier", 1)
     if multiplier > 10:
         raise BrokenConfig(f"performance.raft_multiplier: {multiplier} is not between 1 and 10")

@@ -42,7 +42,7 @@ def read(path: Path, form: str, warnings: list[str]) -> Iterator[Settings]:
             if form or one.suffix[1:] in FORMATS:
                 yield from read(one, form, warnings)
             else:
-                warnings.append(f"{one} is passed over: a configuration ends in .json or .hcl")
+                warnings.append(f"{one} is skipped: a configuration file must end in .json or .hcl")
         return
     except OSError as error:
         raise BrokenConfig(f"{path}: {error.strerror}") from error

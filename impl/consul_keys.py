@@ -27,7 +27,7 @@ class Kind(enum.Enum):
     TEXT = "not a text"
     DURATION = "not a duration like 30s"
     TEXTS = "not a list of texts"
-    NAMED = "not an object with a text for each name"
+    NAMED = "must be an object whose values are strings"
     OBJECT = "not an object"
     OBJECTS = "not a list of objects"
 
@@ -90,52 +90,56 @@ NO_GRPC = "there is no gRPC"
 NO_WEB = "there is no web interface"
 FILES_ALONE = "agents are configured by files and flags alone"
 OWN_CERTIFICATES = "servers issue no certificates; create them with `proconsul tls cert create -client`"
-NO_SINKS = "metrics are sent nowhere: see /v1/agent/metrics"
-NO_CACHE = "agents keep no copies of answers"
+NO_SINKS = "metrics are not pushed; scrape /v1/agent/metrics"
+NO_CACHE = "agents have no cache"
 ENTERPRISE = "only Consul Enterprise has it"
 NOT_ADJUSTABLE = "this is not adjustable"
 
 KEYS: dict[str, Key] = {
     # Who this is
-    "server": _switch("Be a server: keep the state, take part in consensus", "server"),
+    "server": _switch("Run as a server, which stores the state and takes part in Raft", "server"),
     "datacenter": _text("The datacenter's name", "datacenter"),
-    "node_name": _text("The node's name, its own in the datacenter; otherwise the host's", "node"),
-    "node_id": _text("The node's id, a UUID; otherwise made and kept in the data directory", "node-id"),
-    "node_meta": Key(NAMED, "KEY:VALUE, to find the node by", "node-meta"),
-    "data_dir": _text("The directory for all that has to last", "data-dir"),
+    "node_name": _text("The node's name, unique in the datacenter (default: the host name)", "node"),
+    "node_id": _text("The node's id, a UUID (default: generated, and kept in the data directory)", "node-id"),
+    "node_meta": Key(NAMED, "Metadata of the node, as KEY:VALUE", "node-meta"),
+    "data_dir": _text("The directory for persistent state", "data-dir"),
     "disable_host_node_id": _without(
         "node ids never come from the host", SWITCH, True, flag="disable-host-node-id"
     ),
-    "tagged_addresses": _without("a node has no addresses but its own two", NAMED),
+    "tagged_addresses": _without("a node has only its LAN and WAN addresses", NAMED),
     # The first start, and the others
-    "bootstrap": _switch("Be the first server, and lead at once", "bootstrap"),
-    "bootstrap_expect": _number("How many servers begin together", "bootstrap-expect"),
-    "retry_join": _texts("Join this agent, and go on trying", "retry-join"),
+    "bootstrap": _switch("Bootstrap a cluster of one server", "bootstrap"),
+    "bootstrap_expect": _number(
+        "The number of servers that bootstrap the cluster together", "bootstrap-expect"
+    ),
+    "retry_join": _texts("Join this agent, and retry until that succeeds", "retry-join"),
     "retry_interval": _duration("Between two tries", "retry-interval"),
-    "retry_max": _number("Give up, and end, after so many tries; 0: never", "retry-max"),
-    "start_join": _texts("Join this agent, if it is there at the start", "join"),
-    "retry_join_wan": _texts("Join this server of another datacenter, and go on trying", "retry-join-wan"),
-    "retry_interval_wan": _duration("Between two tries of -retry-join-wan", "retry-interval-wan"),
-    "retry_max_wan": _number("The same as -retry-max, of other datacenters", "retry-max-wan"),
-    "start_join_wan": _texts("Join this server of another datacenter, if it is there", "join-wan"),
-    "rejoin_after_leave": _without("an agent joins those that it is told to join", SWITCH, flag="rejoin"),
-    "leave_on_terminate": _switch("Leave the cluster on SIGTERM; otherwise only clients do"),
-    "skip_leave_on_interrupt": _switch("Only stop on SIGINT; otherwise only servers do"),
+    "retry_max": _number("Exit after this many failed attempts to join; 0: never", "retry-max"),
+    "start_join": _texts("Try once to join this agent at the start", "join"),
+    "retry_join_wan": _texts(
+        "Join this server of another datacenter, and retry until that succeeds", "retry-join-wan"
+    ),
+    "retry_interval_wan": _duration("The time between attempts of -retry-join-wan", "retry-interval-wan"),
+    "retry_max_wan": _number("Like -retry-max, for -retry-join-wan", "retry-max-wan"),
+    "start_join_wan": _texts("Try once to join this server of another datacenter", "join-wan"),
+    "rejoin_after_leave": _without("an agent joins only its configured addresses", SWITCH, flag="rejoin"),
+    "leave_on_terminate": _switch("Leave the cluster on SIGTERM (default: only clients do)"),
+    "skip_leave_on_interrupt": _switch("Do not leave the cluster on SIGINT (default: only clients leave)"),
     "reconnect_timeout": _without("a failed agent is forgotten after 72h", DURATION, "72h"),
     "reconnect_timeout_wan": _without("a failed server is forgotten after 72h", DURATION, "72h"),
     "advertise_reconnect_timeout": _without("a failed agent is forgotten after 72h", DURATION),
     "server_rejoin_age_max": _without("a server may come back at any age", DURATION),
     # Addresses
-    "bind_addr": _text("The address for other agents", "bind"),
-    "advertise_addr": _text("The address that others are told", "advertise"),
-    "advertise_addr_wan": _text("The address that other datacenters are told", "advertise-wan"),
-    "advertise_addr_ipv4": _without("a node has no addresses but its own two", TEXT),
-    "advertise_addr_ipv6": _without("a node has no addresses but its own two", TEXT),
-    "advertise_addr_wan_ipv4": _without("a node has no addresses but its own two", TEXT),
-    "advertise_addr_wan_ipv6": _without("a node has no addresses but its own two", TEXT),
+    "bind_addr": _text("The address to listen on for other agents", "bind"),
+    "advertise_addr": _text("The address advertised to other agents", "advertise"),
+    "advertise_addr_wan": _text("The address advertised to other datacenters", "advertise-wan"),
+    "advertise_addr_ipv4": _without("a node has only its LAN and WAN addresses", TEXT),
+    "advertise_addr_ipv6": _without("a node has only its LAN and WAN addresses", TEXT),
+    "advertise_addr_wan_ipv4": _without("a node has only its LAN and WAN addresses", TEXT),
+    "advertise_addr_wan_ipv6": _without("a node has only its LAN and WAN addresses", TEXT),
     "serf_lan": _text("The address for gossip within the datacenter, if not -bind", "serf-lan-bind"),
     "serf_wan": _text("The address for gossip between datacenters, if not -bind", "serf-wan-bind"),
-    "client_addr": _text("The addresses for clients (HTTP and DNS), with spaces between them", "client"),
+    "client_addr": _text("The addresses to listen on for HTTP and DNS, separated by spaces", "client"),
     "addresses.http": _text("The same for HTTP alone; also unix:///path"),
     "addresses.dns": _text("The same for DNS alone"),
     "addresses.https": _text("The same for HTTPS alone"),
@@ -144,7 +148,7 @@ KEYS: dict[str, Key] = {
     "ports.http": _number("The port of the HTTP API; -1: none", "http-port"),
     "ports.https": _number("The port of the HTTPS API; -1: none", "https-port"),
     "ports.dns": _number("The port of DNS; -1: none", "dns-port"),
-    "ports.server": _number("The port on which servers speak with each other", "server-port"),
+    "ports.server": _number("The port for RPC and Raft", "server-port"),
     "ports.serf_lan": _number("The port of gossip within the datacenter", "serf-lan-port"),
     "ports.serf_wan": _number("The port of gossip between datacenters; -1: none", "serf-wan-port"),
     "ports.grpc": _without(NO_GRPC, NUMBER, -1, 0, flag="grpc-port"),
@@ -155,29 +159,27 @@ KEYS: dict[str, Key] = {
     "ports.sidecar_max_port": _without(NO_MESH, NUMBER),
     "ports.expose_min_port": _without(NO_MESH, NUMBER),
     "ports.expose_max_port": _without(NO_MESH, NUMBER),
-    "unix_sockets.user": _text("The owner of a unix socket of `addresses.http`: a number"),
+    "unix_sockets.user": _text("The numeric user id of a unix socket in `addresses.http`"),
     "unix_sockets.group": _text("Its group: a number"),
-    "unix_sockets.mode": _text("Who may use it: like 0660"),
+    "unix_sockets.mode": _text("The socket's mode, such as 0660"),
     "serf_lan_allowed_cidrs": _refused(
-        "gossip is taken from every address; use a firewall", TEXTS, flag="serf-lan-allowed-cidrs"
+        "gossip is accepted from every address; use a firewall", TEXTS, flag="serf-lan-allowed-cidrs"
     ),
     "serf_wan_allowed_cidrs": _refused(
-        "gossip is taken from every address; use a firewall", TEXTS, flag="serf-wan-allowed-cidrs"
+        "gossip is accepted from every address; use a firewall", TEXTS, flag="serf-wan-allowed-cidrs"
     ),
-    "translate_wan_addrs": _without("answers have the addresses within the datacenter", SWITCH, False),
+    "translate_wan_addrs": _without("responses always have LAN addresses", SWITCH, False),
     # HTTP
     "http_config.response_headers": Key(NAMED, "Headers of every answer"),
-    "http_config.block_endpoints": _texts("Beginnings of paths that are answered with 403"),
+    "http_config.block_endpoints": _texts("Path prefixes that are answered with 403"),
     "http_config.allow_write_http_from": _texts(
         "Networks that may write, like 10.0.0.0/8", "allow-write-http-from"
     ),
     "http_config.max_header_bytes": _without("headers may have 1 MiB", NUMBER),
     "http_config.use_cache": _without(NO_CACHE, SWITCH, False),
-    "default_query_time": _duration("How long a watch waits that does not say", "default-query-time"),
-    "max_query_time": _duration("How long a watch may wait", "max-query-time"),
-    "disable_http_unprintable_char_filter": _without(
-        "keys are always refused that cannot be printed", SWITCH, False
-    ),
+    "default_query_time": _duration("The default wait of a blocking query", "default-query-time"),
+    "max_query_time": _duration("The longest wait of a blocking query", "max-query-time"),
+    "disable_http_unprintable_char_filter": _without("unprintable keys are always refused", SWITCH, False),
     "enable_debug": _without("there is no profiler", SWITCH, False),
     # Limits
     "limits.http_max_conns_per_client": _number("HTTP connections from one address; 0: any number"),
@@ -193,18 +195,18 @@ KEYS: dict[str, Key] = {
     "limits.request_limits.read_rate": Key(FRACTION, "Reads a second that this server takes; -1: no limit"),
     "limits.request_limits.write_rate": Key(FRACTION, "Writes a second that this server takes; -1: no limit"),
     # Consensus
-    "performance.raft_multiplier": _number("How patient servers are with each other, from 1 to 10"),
+    "performance.raft_multiplier": _number("Scales Raft's timeouts, from 1 to 10"),
     "performance.rpc_hold_timeout": _duration("How long a request waits for a leader"),
     "performance.leave_drain_time": _without(NOT_ADJUSTABLE, DURATION),
-    "raft_snapshot_threshold": _number("Entries of the log between two snapshots"),
+    "raft_snapshot_threshold": _number("Log entries between two snapshots"),
     "raft_snapshot_interval": _duration("How often to look whether a snapshot is due"),
-    "raft_trailing_logs": _number("Entries that stay in the log behind a snapshot"),
+    "raft_trailing_logs": _number("Log entries that are kept after a snapshot"),
     "raft_append_entries_max": _number("Entries in one message to a follower"),
-    "raft_append_in_flight_max": _number("Messages under way to one follower"),
+    "raft_append_in_flight_max": _number("Messages in flight to one follower"),
     "raft_protocol": _without("servers speak version 3", NUMBER, 3, flag="raft-protocol"),
     "protocol": _without("agents speak version 2", NUMBER, 0, 2, 3, flag="protocol"),
-    "raft_logstore": _without("the log has a form of its own", OBJECT),
-    "raft_boltdb": _without("the log has a form of its own", OBJECT),
+    "raft_logstore": _without("the log has its own format", OBJECT),
+    "raft_boltdb": _without("the log has its own format", OBJECT),
     "autopilot.server_stabilization_time": _duration("How long a new server is healthy before it votes"),
     "autopilot.cleanup_dead_servers": _switch("Remove dead servers that have been replaced"),
     "autopilot.last_contact_threshold": _duration("A server that is silent for longer is unhealthy"),
@@ -219,21 +221,23 @@ KEYS: dict[str, Key] = {
         for pool in ("lan", "wan")
         for name, key in {
             "probe_interval": _duration("Between two probes"),
-            "probe_timeout": _duration("How long a probe waits before others are asked to help"),
-            "gossip_interval": _duration("Between two rounds of news"),
-            "gossip_nodes": _number("Agents that are told in a round"),
-            "suspicion_mult": _number("How long a suspect may object"),
-            "retransmit_mult": _number("How often news are passed on"),
-            "push_pull_interval": _duration("Between two exchanges of everything"),
-            "reconnect_interval": _duration("Between two tries to reach those that failed"),
+            "probe_timeout": _duration("The time before a probe is repeated through other members"),
+            "gossip_interval": _duration("The time between two rounds of gossip"),
+            "gossip_nodes": _number("Agents that receive each round of gossip"),
+            "suspicion_mult": _number("Scales the time that a suspect has to refute"),
+            "retransmit_mult": _number("Scales the number of retransmissions"),
+            "push_pull_interval": _duration("The time between two full exchanges of state"),
+            "reconnect_interval": _duration("The time between attempts to reach failed members"),
             "tcp_timeout": _duration("How long an exchange may take"),
-            "dead_node_reclaim_time": _duration("How soon another address may take a dead agent's name"),
+            "dead_node_reclaim_time": _duration(
+                "The time before another address may take a dead agent's name"
+            ),
         }.items()
     },
-    "disable_coordinates": _switch("Tell nobody how far this node is from others"),
-    "encrypt": Key(TEXT, "The key with which gossip begins to be encrypted", "encrypt", secret=True),
-    "encrypt_verify_incoming": _switch("Refuse gossip that is not encrypted, where there is a key"),
-    "encrypt_verify_outgoing": _switch("Encrypt gossip, where there is a key"),
+    "disable_coordinates": _switch("Do not send this node's network coordinate"),
+    "encrypt": Key(TEXT, "The initial key for gossip encryption", "encrypt", secret=True),
+    "encrypt_verify_incoming": _switch("Refuse unencrypted gossip if there is a key"),
+    "encrypt_verify_outgoing": _switch("Encrypt gossip if there is a key"),
     "disable_keyring_file": _switch("Keep the keys of gossip in memory only", "disable-keyring-file"),
     # TLS
     **{
@@ -246,13 +250,13 @@ KEYS: dict[str, Key] = {
             "key_file": _text("The key of it"),
             "tls_min_version": _text("TLSv1_2, if nothing is said"),
             "tls_cipher_suites": _text("With commas between them"),
-            "verify_incoming": _switch("Let nobody in without a good certificate"),
-            "verify_outgoing": _switch("Speak TLS with others, if their certificates are good"),
+            "verify_incoming": _switch("Require a valid client certificate"),
+            "verify_outgoing": _switch("Use TLS for outgoing connections, and verify the peer"),
             "use_auto_cert": _without(NO_GRPC, SWITCH, False),
         }.items()
     },
     "tls.internal_rpc.verify_server_hostname": _switch(
-        "Take nobody for a server whose certificate is not for server.DATACENTER.DOMAIN"
+        "Require that a server's certificate is for server.DATACENTER.DOMAIN"
     ),
     "tls.grpc": _without(NO_GRPC, OBJECT),
     "ca_file": _now("tls.defaults.ca_file", TEXT),
@@ -276,21 +280,21 @@ KEYS: dict[str, Key] = {
     "auto_config": _refused(FILES_ALONE, OBJECT),
     # ACLs
     "acl.enabled": _switch("Have everybody show a token"),
-    "acl.default_policy": _text("What no policy says anything about: allow or deny"),
-    "acl.down_policy": _text("What counts while nobody can say what a token may do"),
-    "acl.token_ttl": _duration("How long an agent believes the servers' word about a token"),
+    "acl.default_policy": _text("The decision if no rule matches: allow or deny"),
+    "acl.down_policy": _text("The decision while a token cannot be resolved"),
+    "acl.token_ttl": _duration("How long an agent caches a resolved token"),
     "acl.policy_ttl": _without("policies come with their tokens", DURATION),
     "acl.role_ttl": _without("roles come with their tokens", DURATION),
-    "acl.enable_key_list_policy": _switch("Have lists of keys need the level `list`"),
+    "acl.enable_key_list_policy": _switch("Require the level `list` to list keys"),
     "acl.enable_token_replication": _refused("the primary datacenter is asked for each token", SWITCH, False),
-    "acl.enable_token_persistence": _switch("Keep the tokens that the agent is given while it runs"),
+    "acl.enable_token_persistence": _switch("Persist the tokens that are set through the API"),
     "acl.msp_disable_bootstrap": _without(ENTERPRISE, SWITCH, False),
-    "acl.tokens.initial_management": _token("The first token that may do everything"),
-    "acl.tokens.agent_recovery": _token("For this agent alone, while the servers are away"),
-    "acl.tokens.agent": _token("Of what the agent does by itself"),
-    "acl.tokens.default": _token("Of requests that have none, and of DNS"),
-    "acl.tokens.replication": _token("Of a server, for what it asks of the primary datacenter"),
-    "acl.tokens.config_file_service_registration": _token("Of the services that files define"),
+    "acl.tokens.initial_management": _token("The initial management token"),
+    "acl.tokens.agent_recovery": _token("A token for this agent alone, which works without servers"),
+    "acl.tokens.agent": _token("The token for the agent's own requests"),
+    "acl.tokens.default": _token("The token for DNS, and for requests without a token"),
+    "acl.tokens.replication": _token("A server's token for requests to the primary datacenter"),
+    "acl.tokens.config_file_service_registration": _token("The token for services that files define"),
     "acl.tokens.managed_service_provider": _without(ENTERPRISE, OBJECTS),
     "acl.tokens.master": _now("acl.tokens.initial_management", TEXT, secret=True),
     "acl.tokens.agent_master": _now("acl.tokens.agent_recovery", TEXT, secret=True),
@@ -305,22 +309,22 @@ KEYS: dict[str, Key] = {
     "acl_default_policy": _now("acl.default_policy", TEXT),
     "acl_down_policy": _now("acl.down_policy", TEXT),
     "acl_ttl": _now("acl.token_ttl", DURATION),
-    "primary_datacenter": _text("The datacenter that keeps the tokens of all"),
+    "primary_datacenter": _text("The datacenter that stores the tokens"),
     "primary_gateways": _without(NO_MESH, TEXTS, flag="primary-gateway"),
     "primary_gateways_interval": _without(NO_MESH, DURATION),
     # DNS
-    "domain": _text("What names end in, `consul` if nothing is said", "domain"),
-    "alt_domain": _text("What they may end in as well", "alt-domain"),
+    "domain": _text("The DNS domain (default: consul)", "domain"),
+    "alt_domain": _text("An additional DNS domain", "alt-domain"),
     "recursors": _without("foreign names are not resolved", TEXTS, flag="recursor"),
-    "dns_config.node_ttl": _duration("How long others may remember a node's address"),
-    "dns_config.service_ttl": Key(NAMED, "The same of services, by name; `*` is for all"),
+    "dns_config.node_ttl": _duration("The TTL of node records"),
+    "dns_config.service_ttl": Key(NAMED, "The TTL of service records, by service; `*` matches all"),
     "dns_config.only_passing": _switch("Leave out the instances with a warning, too"),
     "dns_config.allow_stale": _without("every agent answers by itself", SWITCH, True),
     "dns_config.max_stale": _without("every agent answers by itself", DURATION),
     "dns_config.a_record_limit": _without(NOT_ADJUSTABLE, NUMBER, 0),
     "dns_config.udp_answer_limit": _without(NOT_ADJUSTABLE, NUMBER, 3),
     "dns_config.disable_compression": _without(NOT_ADJUSTABLE, SWITCH, False),
-    "dns_config.enable_truncate": _without("what is cut off says so", SWITCH, True),
+    "dns_config.enable_truncate": _without("a truncated answer is always marked", SWITCH, True),
     "dns_config.recursor_strategy": _without("foreign names are not resolved", TEXT),
     "dns_config.recursor_timeout": _without("foreign names are not resolved", DURATION),
     "dns_config.enable_additional_node_meta_txt": _without("names have no metadata", SWITCH, False),
@@ -339,13 +343,13 @@ KEYS: dict[str, Key] = {
     ),
     "check_output_max_size": _without(NOT_ADJUSTABLE, NUMBER, flag="check_output_max_size"),
     "check_update_interval": _without(NOT_ADJUSTABLE, DURATION, "5m"),
-    "discard_check_output": _without("what checks say is kept", SWITCH, False),
+    "discard_check_output": _without("the output of checks is always kept", SWITCH, False),
     "session_ttl_min": _duration("The least TTL of a session"),
     "watches": Key(OBJECTS, "Programs to run, or URLs to call, when something changes"),
-    "discovery_max_stale": _without("a question says itself how it is asked", DURATION),
+    "discovery_max_stale": _without("each request selects its own consistency", DURATION),
     "enable_central_service_config": _without(NO_MESH, SWITCH),
     "config_entries": _without(NO_MESH, OBJECT),
-    "connect.enabled": _switch("Have a root certificate. There is no service mesh behind it"),
+    "connect.enabled": _switch("Create a root certificate. There is no service mesh"),
     "connect.ca_config": Key(OBJECT, "`cluster_id`: the trust domain of the root certificate"),
     "connect.ca_provider": _without("the authority is Consul's own", TEXT, "consul"),
     "connect.enable_mesh_gateway_wan_federation": _without(NO_MESH, SWITCH, False),
@@ -356,16 +360,16 @@ KEYS: dict[str, Key] = {
     "log_level": _text("trace, debug, info, warn or error", "log-level"),
     "log_json": _switch("An object a line", "log-json"),
     "log_file": _text("A file for the log, besides standard error", "log-file"),
-    "log_rotate_bytes": _number("Begin another file after so many bytes", "log-rotate-bytes"),
+    "log_rotate_bytes": _number("Rotate the log file after this many bytes", "log-rotate-bytes"),
     "log_rotate_duration": _duration(
-        "Begin another file after so long, 24h if nothing is said", "log-rotate-duration"
+        "Rotate the log file after this time (default: 24h)", "log-rotate-duration"
     ),
     "log_rotate_max_files": _number("How many old files stay; 0: all, -1: none", "log-rotate-max-files"),
     "enable_syslog": _switch("Log to syslog, too", "syslog"),
     "syslog_facility": _text("As what: LOCAL0 if nothing is said"),
-    "pid_file": _text("A file for the number of the process", "pid-file"),
+    "pid_file": _text("A file for the process id", "pid-file"),
     "auto_reload_config": _without("see `proconsul reload`", SWITCH, False, flag="auto-reload-config"),
-    "disable_remote_exec": _without("nothing is executed for others", SWITCH, True),
+    "disable_remote_exec": _without("remote execution is always disabled", SWITCH, True),
     "disable_update_check": _without("nobody asks for updates", SWITCH, True),
     "disable_anonymous_signature": _without("nobody asks for updates", SWITCH, True),
     "ui_config.enabled": _without(NO_WEB, SWITCH, False, flag="ui"),

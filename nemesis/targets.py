@@ -154,5 +154,5 @@ async def processes(
     hit = [node for node in running if node in chosen]
     if running and not hit and not isinstance(target, Mapping):
         others = [node for node in running if node in possible] or running
-        return [random.choice(others)], {"note": "nobody ran there any more; another node was taken"}
+        return [random.choice(others)], {"note": "no process ran there any more; another node was chosen"}
     return hit, note

@@ -176,7 +176,7 @@ def test_a_wrong_flag_is_named(arguments: list[str], text: str) -> None:
         ('{"check": {"name": "c", "service_id": "x"}}', 'checks: c: ServiceID "x" is defined nowhere'),
         ('{"gossip_lan": {"gossip_nodes": 0}}', "gossip_lan.gossip_nodes: 0 is less than 1"),
         ('{"datacenter": "East Coast"}', "datacenter: 'east coast' can have letters, digits,"),
-        (f'{{"node_name": "{"n" * 126}"}}', "as other datacenters know it, has more than 128 bytes"),
+        (f'{{"node_name": "{"n" * 126}"}}', "nn.dc1' has more than 128 bytes"),
         ('{"server": false, "retry_join_wan": ["10.0.0.1"]}', "only servers know other datacenters"),
         ('{"retry_join_wan": ["10.0.0.1"], "ports": {"serf_wan": -1}}', "there is nothing to join"),
     ],
@@ -217,7 +217,7 @@ def test_a_directory_is_read_without_what_is_no_configuration(tmp_path: Path) ->
     (tmp_path / "old.json").mkdir()
     config, warnings = load(["-dev", f"-config-file={tmp_path}"], {})
     assert config.node_name == "a"
-    assert warnings == [f"{tmp_path}/README is passed over: a configuration ends in .json or .hcl"]
+    assert warnings == [f"{tmp_path}/README is skipped: a configuration file must end in .json or .hcl"]
     with pytest.raises(BrokenConfig, match="README: a configuration ends in"):
         load(["-dev", f"-config-file={tmp_path}/README"], {})
 

@@ -72,9 +72,7 @@ class Sent:
         }
 
     async def change(self, keys: Sequence[str], change: Change) -> None:
-        raise SetupError(
-            "the system's clients send transactions as a whole, and cannot write by what they read"
-        )
+        raise SetupError("the system's clients send whole transactions, so a write cannot depend on a read")
 
 
 class Open:

@@ -97,7 +97,7 @@ def _refuse_written(transactions: Transactions, held: NDArray[np.bool_]) -> None
         name = transactions.keys[transactions.key[micro]]
         why = (
             f"{transactions.told(micro)} is written to key {name}, which held it at first: every value must "
-            f"be written once, so that whoever reads it is known to have read that write"
+            "be written once, so that a read identifies its write"
         )
         raise transactions.broken(event, why)
 

@@ -133,8 +133,8 @@ def across_keys(history: History, models: Collection[str]) -> tuple[dict[str, li
 def unproven(models: Collection[str]) -> str:
     """Why nobody knows whether they hold."""
     return (
-        f"one order of versions keeps {', '.join(models)}; that clients saw them kept across keys only "
-        f"{stronger(models)} would prove, which does not hold"
+        f"one order of versions keeps {', '.join(models)}; across keys only {stronger(models)} would prove "
+        "that, and it does not hold"
     )
 
 

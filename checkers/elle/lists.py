@@ -155,8 +155,8 @@ def appended_twice(transactions: Transactions, one: int, other: int, micro: int)
     )
     return transactions.broken(
         int(transactions.invoke[other]),
-        f"{value} is written to key {key} {where}: every value must be written once, so that whoever reads "
-        f"it is known to have read that write",
+        f"{value} is written to key {key} {where}: every value must be written once, so that a read "
+        "identifies its write",
     )
 
 

@@ -160,7 +160,7 @@ def _refuted(history: History, family: str, level: int, attempt: witness.Attempt
         part = history.part(attempt.stuck)
         if wrong := _refute_near(attempt.turn[np.flatnonzero(attempt.stuck)], part, family, level):
             return _cases(part, wrong)
-    raise TooLong(f"{UNSEEN}, and of more than {TRANSACTIONS_MAX} transactions not all are tried")
+    raise TooLong(f"{UNSEEN}, and not all orders of more than {TRANSACTIONS_MAX} transactions are tried")
 
 
 def _refute_near(turn: NDArray[np.int64], history: History, family: str, level: int) -> tuple[Wrong, ...]:

@@ -125,7 +125,9 @@ class _Check:
     def unexpected(self, asked: Op, answered: Op) -> None:
         for name in answered.value[1]:
             if name not in self.instances:
-                self._found("unexpected", f"was told of {name}, which nobody had registered", asked, answered)
+                self._found(
+                    "unexpected", f"was sent to {name}, which no client had registered", asked, answered
+                )
 
     def outages(self, answers: Sequence[tuple[Op, Op]], stretch: Stretch, component: frozenset[str]) -> None:
         """How long the clients of each datacenter that ran found nothing, from the stretch's beginning on."""
@@ -176,7 +178,7 @@ class _Check:
         for name in names:
             one = self.instances.get(name)
             if one is not None and runs(one) is False:
-                self._found("gone", f"was told of {name} at {one.node}, which is gone", asked, answered, one)
+                self._found("gone", f"was sent to {name} at {one.node}, which is gone", asked, answered, one)
         home = there.pop(own, None)
         if home is None:
             return

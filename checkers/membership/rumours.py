@@ -93,7 +93,7 @@ class Rumours:
                 "events": len(fired),
                 "looks": len(looks),
                 "deliveries judged": len(check.seconds),
-                "deliveries that nobody looked for in time": check.unseen,
+                "deliveries not checked in time": check.unseen,
                 "spread seconds": quantiles(check.seconds),
                 "violations by kind": dict(Counter(str(one.details["kind"]) for one in check.evidence)),
                 "spread seconds bound": self.spread,

@@ -251,7 +251,7 @@ class _Events:
         for line, event in zip(self.lines, self.events, strict=True):
             index = event.get("index", -1)
             if index != -1 and (not isinstance(index, int) or index <= last_index):
-                why = f"index {index} follows index {last_index}: events stand in the order of what happened"
+                why = f"index {index} follows index {last_index}: events must be in chronological order"
                 raise BrokenHistory(self.path, line, why)
             last_index = max(index, last_index)
         times = [event.get("time") for event in self.events]
@@ -308,8 +308,8 @@ class _Events:
                 began, before = begun.pop(process)
                 if event["time"] < before:
                     why = (
-                        "by its time this was over before an operation began that was over before it by the "
-                        "lines, and some process's own times go back: sort the lines, or leave the times out"
+                        "the times and the order of the lines contradict each other here, and the times of "
+                        "one process go back: sort the lines, or leave the times out"
                     )
                     raise BrokenHistory(self.path, line, why)
                 over = max(over, began)
@@ -387,7 +387,8 @@ class _Events:
                 events.append(event | {"type": "invoke", "value": value, "time": time, "error": None})
         self.lines, self.events = lines, events
         self.warnings.append(
-            f"{self.path}: no operation says when it began: each as soon as its process's last one was over"
+            f"{self.path}: no operation has a start time: each is assumed to start when its process's "
+            "previous operation ended"
         )
 
     def _take_no(self, keyed: bool) -> None:
@@ -430,8 +431,8 @@ class _Events:
             event["process"] = now.get(process, process)
         if renamed:
             self.warnings.append(
-                f"{self.path}: processes go on after operations of unknown outcome ({renamed}), which may "
-                f"still happen: as other processes, from {free} on"
+                f"{self.path}: processes continue after operations of unknown outcome ({renamed}), which may "
+                f"still take effect: they get new process numbers, from {free} on"
             )
 
     def _is_keyed(self) -> bool:

@@ -26,7 +26,7 @@ def add(commands: Any) -> None:
     for one in (index, serve):
         one.add_argument("store", nargs="?", type=Path, default=Path("store"), metavar="STORE")
 
-    compare = commands.add_parser("compare", help="say what changed between two runs, nights or versions")
+    compare = commands.add_parser("compare", help="compare two runs, nights or versions")
     compare.add_argument("--store", type=Path, default=Path("store"), metavar="STORE")
     compare.add_argument(
         "before", metavar="A", help="a run's folder, a night (2026-03-04), or a version (1.3)"

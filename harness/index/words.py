@@ -62,7 +62,7 @@ def headline(view: View) -> tuple[str, Tone, str]:
     elif view.unjudged or _unfinished(view.planned):
         word, tone = "Nothing failed, but some runs did not finish", "doubt"
     elif view.planned is not None and any(entry.state == "skipped" for entry in view.planned.entries):
-        word, tone = "All that ran kept its promises", "good"
+        word, tone = "All runs kept their promises", "good"
     else:
         word, tone = "All promises were kept", "good"
     return word, tone, f"{outcomes_text(runs)}{_mended(bugs, runs[-1].night)}{_silent(bugs)}"

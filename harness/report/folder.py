@@ -81,11 +81,11 @@ def load(directory: Path) -> Run:
     if not directory.is_dir():
         raise NotADirectoryError(f"{directory}: no such folder of a run")
     warnings: list[str] = []
-    test = _record(directory / "test.json", TestRecord, "what was run is not known", warnings)
+    test = _record(directory / "test.json", TestRecord, "the run's settings are unknown", warnings)
     results = _record(
         directory / "verdicts.json",
         Results,
-        "the run ended before it was judged; `splitbrain check` judges what was recorded",
+        "the run ended before it was judged; `splitbrain check` judges the recorded history",
         warnings,
     )
     history = _history(directory / "history.jsonl", warnings)
@@ -129,7 +129,7 @@ def _history(path: Path, warnings: list[str]) -> History | None:
     except FileNotFoundError:
         warnings.append(f"{path.name} is missing: nothing was recorded.")
     except (BrokenHistory, OSError) as error:
-        warnings.append(f"The history cannot be trusted, and nothing of it is shown: {error}.")
+        warnings.append(f"The history cannot be trusted, so it is not shown: {error}.")
     else:
         warnings.extend(history.warnings)
         return history

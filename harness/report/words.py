@@ -53,7 +53,7 @@ better name than the general one."""
 
 FIGURES_MAX = 40
 _OUTCOMES = ("", "ok", "fail", "info", "open")
-_NOT_JUDGED = "The run ended before it was judged. What was recorded until then is shown below."
+_NOT_JUDGED = "The run ended before it was judged. The history up to then is shown below."
 
 
 def headline(results: Results | None) -> tuple[str, Tone, str]:

@@ -30,17 +30,22 @@ INTERRUPTED = 130
 def add(commands: Any) -> None:
     """Add the three commands to the parser's."""
     sweep = commands.add_parser("sweep", help="run many seeds in the simulator, and keep every failure")
-    sweep.add_argument("--seeds", required=True, metavar="A:B", help="from A up to, and without, B; or one")
+    sweep.add_argument(
+        "--seeds",
+        required=True,
+        metavar="A:B",
+        help="the seeds from A up to B, excluding B; or a single seed",
+    )
     sweep.add_argument("--jobs", type=count, help="processes (default: one per core)")
     sweep.add_argument(
-        "--on", metavar="ADDRESS", help="have the workers of a Dask cluster do it: tcp://scheduler:8786"
+        "--on", metavar="ADDRESS", help="run on the workers of a Dask cluster: tcp://scheduler:8786"
     )
     sweep.add_argument(
         "--failures",
         type=Path,
         default=Path("failures"),
         metavar="DIR",
-        help="where scenarios of failures go",
+        help="the folder for the scenarios of failures",
     )
     _add_plan(sweep, workload="all")
     sweep.set_defaults(run=_sweep)
@@ -51,31 +56,37 @@ def add(commands: Any) -> None:
     replay.add_argument("--store", type=Path, default=Path("store"), metavar="DIR")
     replay.set_defaults(run=_replay)
 
-    shrink = commands.add_parser("shrink", help="make a failing scenario small, and print it as a test")
+    shrink = commands.add_parser("shrink", help="shrink a failing scenario, and print it as a test")
     shrink.add_argument("scenario", metavar="SCENARIO|SEED", help="a scenario's JSON file, or a seed")
     shrink.add_argument(
         "--runs",
         type=count,
         metavar="N",
-        help="how many runs it may take (default: 1500; 80 of real processes)",
+        help="the most runs to try (default: 1500; 80 with real processes)",
     )
-    shrink.add_argument("--out", type=Path, metavar="FILE", help="where the small scenario goes")
+    shrink.add_argument("--out", type=Path, metavar="FILE", help="the file for the shrunk scenario")
     _add_plan(shrink, workload="register")
     shrink.set_defaults(run=_shrink)
 
 
 def _add_plan(parser: argparse.ArgumentParser, workload: str) -> None:
     parser.add_argument(
-        "--workload", default=workload, help=f"all, or by comma, also module:Class (default: {workload})"
+        "--workload",
+        default=workload,
+        help=f"all, or comma-separated names, or module:Class (default: {workload})",
     )
     parser.add_argument("--nemesis", default="swarm", help="as for pytest; swarm: another mixture per seed")
     parser.add_argument("--system", default="proconsul", help="also module:Class (default: proconsul)")
     parser.add_argument("--agent", help="run this command as the system's agent")
-    parser.add_argument("--bug", default="", metavar="NAME", help="one of those that `splitbrain bugs` lists")
+    parser.add_argument(
+        "--bug", default="", metavar="NAME", help="a known bug to put in; `splitbrain bugs` lists them"
+    )
     parser.add_argument("--reads", default="consistent", choices=("consistent", "default", "stale"))
     parser.add_argument("--datacenters", type=count, default=1)
     parser.add_argument("--wan-latency", type=positive, default=0.0, metavar="MS")
-    parser.add_argument("--nodes", type=count, help="in each datacenter (default: 5, of several 3)")
+    parser.add_argument(
+        "--nodes", type=count, help="nodes in each datacenter (default: 5; with several datacenters: 3)"
+    )
     parser.add_argument("--servers", type=count)
     parser.add_argument("--concurrency", type=count, default=10)
     parser.add_argument("--rate", type=positive, metavar="HZ")
@@ -312,6 +323,6 @@ def _shrink(options: argparse.Namespace) -> int:
     _say(kept)
     _say(f"for its report: {shlex.join(['splitbrain', 'replay', str(out)])}")
     if interrupted:
-        _say("stopped by Ctrl-C: it may become smaller yet")
+        _say("stopped by Ctrl-C: the scenario may shrink further")
         return INTERRUPTED
     return 0

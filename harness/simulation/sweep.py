@@ -135,7 +135,7 @@ class Tally:
         failed, allowed = (sum(map(len, kinds.values())) for kinds in (self.failures, self.allowed))
         unknown = sum(seed.outcome == "unknown" for seeds in self.failures.values() for seed in seeds)
         return (
-            f"{self.seeds:,} seeds, {self.seeds / self.seconds:.1f} a second, "
+            f"{self.seeds:,} run{'s' * (self.seeds != 1)}, {self.seeds / self.seconds:.1f} a second, "
             f"{self.virtual_seconds / self.seconds:.0f} virtual seconds a second, {failed - unknown} failed"
             + (f", {unknown} unknown" if unknown else "")
             + (f", {allowed} allowed" if allowed else "")

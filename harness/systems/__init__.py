@@ -29,7 +29,7 @@ Reads = Literal["consistent", "default", "stale"]
 ABILITIES: Mapping[str, str] = {
     "membership": "replace its servers while it runs (splitbrain.Reconfigurable)",
     "identity": "rename and move its servers (splitbrain.Renamable)",
-    "operations": "do what its operators do (splitbrain.Operated)",
+    "operations": "perform maintenance operations (splitbrain.Operated)",
 }
 """What an adapter may know how to do, for a nemesis to ask of it."""
 

@@ -26,11 +26,11 @@ from splitbrain.harness.worlds import Cluster
 
 GUARANTEES = "etcd documentation, KV API guarantees"
 LOCKS = Promise(
-    "A lock may be lost while its holder does not know it; revisions are fencing tokens",
+    "A holder may lose the lock without knowing it; revisions are fencing tokens",
     "etcd documentation, Notes on the usage of lock and lease",
 )
 MUTEX = Promise(
-    "Nobody else has the lock while a client holds it",
+    "A lock has one holder at a time",
     "etcd documentation, Notes on the usage of lock and lease",
     given=False,
 )
@@ -108,12 +108,11 @@ class Etcd(System):
         model, single = "strict-serializable", "linearizable"
         if options.reads == "stale":
             keys = (
-                "Writes are linearizable; serializable reads are answered by any member from what it has, "
-                "and may be stale"
+                "Writes are linearizable; any member answers serializable reads from its own state, which "
+                "may be stale"
             )
             transactions = (
-                "Serializable: serializable reads are answered by any member from what it has, at one "
-                "revision"
+                "Serializable: any member answers serializable reads from its own state, at one revision"
             )
             model, single = "serializable", "consistent-prefix"
         return {

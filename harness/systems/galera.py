@@ -15,10 +15,12 @@ from splitbrain.harness.worlds import Cluster
 
 LIMITATIONS = "MariaDB documentation, Galera Cluster: Known Limitations"
 ISOLATED = Promise(
-    "No transaction overwrites what it has not seen", LIMITATIONS, "snapshot-isolation", given=False
+    "No transaction overwrites a value that it has not seen", LIMITATIONS, "snapshot-isolation", given=False
 )
 FRESH = Promise(
-    "Each node shows what others have acknowledged", "MariaDB documentation, wsrep_sync_wait", given=False
+    "Each node shows the writes that other nodes have acknowledged",
+    "MariaDB documentation, wsrep_sync_wait",
+    given=False,
 )
 KEPT = Promise(
     "If one of the nodes crashes, no data are lost",

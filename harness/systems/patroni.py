@@ -43,7 +43,10 @@ class Patroni(postgres.Postgres):
     def promises(self, options: Options) -> Mapping[str, Promise]:
         safe = _is_on(options, "synchronous_mode")
         kept = Promise(
-            "Only who has all acknowledged writes becomes the primary", MODES, "consistent-prefix", given=safe
+            "Only a node with all acknowledged writes becomes the primary",
+            MODES,
+            "consistent-prefix",
+            given=safe,
         )
         return dict.fromkeys(("set", "register"), kept)
 

@@ -16,21 +16,21 @@ from splitbrain.harness.systems.known import Known, lacking
 from splitbrain.harness.worlds import Cluster
 
 ISOLATION = "PostgreSQL documentation, 13.2 Transaction Isolation"
-FRESH = Promise("A query sees all that was committed before it began", ISOLATION)
-NUMBERS = Promise("A sequence gives nobody a number twice", "PostgreSQL documentation, 9.17 Sequences")
-UNISOLATED = Promise("What a transaction has read stays so until its end", ISOLATION, given=False)
+FRESH = Promise("A query sees all transactions that committed before it began", ISOLATION)
+NUMBERS = Promise("A sequence never repeats a number", "PostgreSQL documentation, 9.17 Sequences")
+UNISOLATED = Promise("A transaction's reads are repeatable", ISOLATION, given=False)
 STALE = Promise(
     "Data on the standby is eventually consistent with the primary",
     "PostgreSQL documentation, 27.4 Hot Standby",
     "consistent-prefix",
 )
 HASTY = Promise(
-    "What was committed asynchronously survives a crash",
+    "Asynchronous commits survive a crash",
     "PostgreSQL documentation, 30.4 Asynchronous Commit",
     "consistent-prefix",
     given=False,
 )
-BEHIND = Promise("Replicas show at once what the primary has committed", STALE.source, given=False)
+BEHIND = Promise("Replicas show the primary's commits at once", STALE.source, given=False)
 ELSEWHERE = Promise(
     "Primary and replicas show transactions in one order",
     "PostgreSQL documentation, 13.6 Caveats, has states that no order explains",

@@ -70,7 +70,7 @@ _READS: Mapping[str, Promise] = {
         staleness=LEASE + SLACK,
     ),
     "stale": Promise(
-        "Linearizable writes, and nothing about the freshness of reads: any server answers from what it has.",
+        "Writes are linearizable. Reads may be stale: any server answers from its own state.",
         model="consistent-prefix",
     ),
 }
@@ -79,24 +79,24 @@ _ANYWHERE = ("register", "set", "append", "wr", "bank", "long-fork")
 """Workloads whose clients may be in another datacenter than what they ask for."""
 
 _STALE_SESSIONS = Promise(
-    "Any server answers from what it has: its answers go only forward, through the states of one log. Not "
-    "even a session's own writes need be among them."
+    "Any server answers from its own state, which only moves forward through one log. A session may miss "
+    "its own writes."
 )
 
 _TRANSACTIONS: Mapping[str, Promise] = {
     "consistent": Promise(
-        "Strict serializable: a transaction is one entry of the log, and one that only reads is confirmed "
-        "with a quorum.",
+        "Strict serializable: a transaction is one log entry, and a read-only transaction is confirmed with "
+        "a quorum.",
         model="strict-serializable",
     ),
     "default": Promise(
         "Serializable, and strict but for a short window: a leader that was cut off or paused may answer "
-        "what only reads from an old state until its lease runs out.",
+        "read-only transactions from an old state until its lease runs out.",
         model="serializable",
     ),
     "stale": Promise(
-        "Serializable: what only reads is answered by any server from the state that it has, old as it may "
-        "be, and any state is the one after some entry of the log.",
+        "Serializable: any server answers read-only transactions from its own state. That state may be old, "
+        "but it is the result of a prefix of the log.",
         model="serializable",
     ),
 }
@@ -124,17 +124,17 @@ class Proconsul(System):
         return {
             **{name: promise for name, promise in promised.items() if name in _ANYWHERE},
             "cross-dc": Promise(
-                f"{promised['register'].sentence} So it is for each datacenter's keys, whoever asks.",
+                f"{promised['register'].sentence} This holds for each datacenter's keys, and for clients in "
+                "any datacenter.",
                 "Consul documentation, multi-datacenter",
             ),
             "failover": Promise(
-                "Who asks for a service that its datacenter has lost is told of another one's, and of its "
-                f"own again once that is back, each {self.membership_bounds(options).discover:.1f} s after "
-                "the change at most",
+                "A query for a lost service finds it in another datacenter, and locally again once it is "
+                f"back. Each switch takes at most {self.membership_bounds(options).discover:.1f} s",
                 "Consul documentation, prepared queries",
             ),
             "coordinates": Promise(
-                "Every server knows how far the others are, half of them at least to a quarter",
+                "Every server knows its distance to the others, with a median error of at most 25%",
                 "Consul documentation, network coordinates",
             ),
         }
@@ -150,35 +150,36 @@ class Proconsul(System):
             ),
             "events": Promise(f"An event reaches every agent within {bounds.spread:.1f} s, and none twice."),
             "services": Promise(
-                f"Clients find the instances that run, and no others, once {bounds.discover:.1f} s have "
-                "passed without a change; and the index of what they find does not go back."
+                f"Clients find exactly the running instances, once {bounds.discover:.1f} s have passed "
+                "without a change. The index of the answers does not go back."
             ),
         }
         return {
             **dict.fromkeys(("register", "set"), reads),
             "session": sessions,
             "watch": Promise(
-                "A blocking query is answered once there is a later version than its index, or when its wait "
-                "is over, and its index does not go back",
+                "A blocking query is answered at the first version after its index, or when its wait is "
+                "over. Its index does not go back",
                 "Consul documentation, blocking queries",
             ),
             "lock": Promise(
-                "Each holder of a lock has a greater index than all before him, and what he writes with a "
-                "check of his session is refused once the lock is lost. Two may believe that they hold it",
+                "Each holder of a lock has a greater index than all earlier holders. A write that checks "
+                "the session is refused once the lock is lost. Two clients may believe that they hold the "
+                "lock",
                 "Consul documentation, sessions",
             ),
             "mutex": Promise(
-                "Nobody else has the lock while a client holds it",
+                "A lock has one holder at a time",
                 "Consul documentation, sessions",
                 given=False,
             ),
             "leader": Promise(
-                "Whoever holds a key holds it alone for as long as his session's TTL and lock delay, from "
-                "each renewal on; and each has a greater index than all before him",
+                "After each renewal, the holder of a key is the only holder for its session's TTL plus the "
+                "lock delay. Each holder has a greater index than all earlier holders",
                 "Consul documentation, sessions and application leader election",
             ),
             "semaphore": Promise(
-                "No more have entered than there are places, for as long as their sessions cannot have ended",
+                "Holders never exceed the limit, as long as their sessions cannot have ended",
                 "Consul documentation, semaphore",
             ),
             **dict.fromkeys(("append", "wr", "bank", "long-fork"), _TRANSACTIONS[options.reads]),

@@ -31,7 +31,7 @@ class Told(System):
         return self._said.recovery_bound
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        raise SetupError(f"of {self.name} only the record of a run is here: it cannot be started")
+        raise SetupError(f"only the record of a run of {self.name} is here: it cannot be started")
 
 
 class ToldReplicated(Told):
@@ -41,4 +41,4 @@ class ToldReplicated(Told):
         return ()
 
     async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
-        raise SetupError(f"of {self.name} only the record of a run is here: it has no copies")
+        raise SetupError(f"only the record of a run of {self.name} is here: it has no copies")

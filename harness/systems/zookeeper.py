@@ -61,19 +61,21 @@ class ZooKeeper(System):
         synced = (options.extra or {}).get("forceSync") != "no"
         if options.reads == "consistent":
             register = Promise(
-                "Writes are linearizable, and so are reads after a sync, as long as no two servers take "
-                "themselves for the leader",
+                "Writes are linearizable, and so are reads after a sync, unless two servers both believe "
+                "that they lead",
                 INTERNALS,
                 given=False,
             )
         else:
-            sentence = "Writes are linearizable; a server answers reads from what it has, which may be old"
+            sentence = (
+                "Writes are linearizable; a server answers reads from its own state, which may be stale"
+            )
             register = Promise(sentence, INTERNALS, "consistent-prefix", given=synced)
         return {
             "register": register,
             "ids": Promise("The number of a sequence node is unique to its parent", GUIDE, given=synced),
             "lock": Promise(
-                "A lock may be lost while its holder does not know it; transaction ids are fencing tokens",
+                "A holder may lose the lock without knowing it; transaction ids are fencing tokens",
                 RECIPES,
                 given=synced,
             ),

@@ -70,7 +70,7 @@ def missing() -> str | None:
     except FileNotFoundError:
         return f"there is no {DEVICE} here. Load its module: sudo modprobe fuse"
     except PermissionError:
-        return f"{DEVICE} is not for everybody, as it usually is. Open it to all: sudo chmod 666 {DEVICE}"
+        return f"{DEVICE} is not accessible to all users. Open it: sudo chmod 666 {DEVICE}"
     except OSError as error:
         return f"{DEVICE} cannot be opened: {error.strerror}. Load its module: sudo modprobe fuse"
     child = os.fork()
@@ -83,7 +83,7 @@ def missing() -> str | None:
             os._exit(error.errno or errno.EIO)
         os._exit(0)
     if refused := os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]):
-        return f"the kernel refuses to mount a file system of ours: {os.strerror(refused)}. Try as root."
+        return f"the kernel refuses to mount a FUSE file system: {os.strerror(refused)}. Try as root."
     return None
 
 

@@ -39,7 +39,7 @@ class Scarcity:
         if not 0.0 < self.processor <= 1.0:
             raise ValueError(f"processor is a share of all time, not {self.processor:g}")
         if (self.memory_mb or 0.0) < 0.0 or (self.descriptors or 0) < 0:
-            raise ValueError("memory_mb and descriptors are what is left, not less than nothing")
+            raise ValueError("memory_mb and descriptors must not be negative")
 
     @property
     def needs(self) -> frozenset[str]:

@@ -48,7 +48,10 @@ class Shape:
                 raise ValueError(f"{name} is a probability, not {chance}")
         together = sum(happens.values())
         if together > 1.0 + 1e-9:  # 0.7 + 0.2 + 0.1 is not quite 1
-            raise ValueError(f"{', '.join(happens)} exclude each other: {together:g} is more than all of it")
+            raise ValueError(
+                f"{', '.join(happens)} exclude each other: their shares add up to {together:g}, which is "
+                "more than 1"
+            )
         for name in ("delay_ms_max", "latency_ms", "jitter_ms"):
             if getattr(self, name) < 0.0:
                 raise ValueError(f"{name} is how much later, not {getattr(self, name):g}")

@@ -48,8 +48,7 @@ COMMANDS = (
         "Bootstrap Consul's ACL system",
         _bootstrap,
         "[FILE]",
-        "Makes the first token, which may do everything. Its secret can be in a file, or come from standard "
-        "input (-).",
+        "Creates the initial management token. Its secret can come from a file, or from standard input (-).",
         (FORMAT, *HTTP_FLAGS),
     ),
     Command(

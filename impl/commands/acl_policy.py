@@ -87,11 +87,16 @@ def _list(given: Given) -> None:
     acl.show(given, policies, _about_all)
 
 
-ID = Flag("id", "The policy's id, or the beginning of it.", value="id")
+ID = Flag("id", "The policy's id, or a prefix of it.", value="id")
 NAME = Flag("name", "The policy's name.", value="name")
 CONTENT = (
     Flag("description", "What it is for.", None, "text"),
-    Flag("valid-datacenter", "Where it counts. Default: everywhere. May be given several times.", (), "name"),
+    Flag(
+        "valid-datacenter",
+        "A datacenter in which the policy is valid. Default: all. May be given several times.",
+        (),
+        "name",
+    ),
     Flag("rules", "In HCL or JSON; from a file with @FILE, or from standard input with -.", None, "rules"),
 )
 
@@ -107,12 +112,12 @@ COMMANDS = (
         "acl policy update",
         "Update an ACL policy",
         _update,
-        about="Changes what is given, and leaves the rest as it is.",
+        about="Changes the given fields, and keeps the others.",
         flags=(
             ID,
             NAME,
             *CONTENT,
-            Flag("no-merge", "Leave nothing as it is.", False),
+            Flag("no-merge", "Replace the policy instead of merging.", False),
             *acl.SHOWN,
             *HTTP_FLAGS,
         ),

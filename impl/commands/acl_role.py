@@ -101,7 +101,7 @@ def _list(given: Given) -> None:
     acl.show(given, roles, _about_all)
 
 
-ID = Flag("id", "The role's id, or the beginning of it.", value="id")
+ID = Flag("id", "The role's id, or a prefix of it.", value="id")
 NAME = Flag("name", "The role's name.", value="name")
 CONTENT = (
     Flag("description", "What it is for.", value="text"),
@@ -118,12 +118,12 @@ COMMANDS = (
         "acl role update",
         "Update an ACL role",
         _update,
-        about="Adds what is given to what the role has.",
+        about="Adds the given policies and identities to the role.",
         flags=(
             ID,
             NAME,
             *CONTENT,
-            Flag("no-merge", "Leave nothing as it is.", False),
+            Flag("no-merge", "Replace the role instead of merging.", False),
             *acl.SHOWN,
             *HTTP_FLAGS,
         ),

@@ -154,10 +154,10 @@ def _list(given: Given) -> None:
 
 
 WHICH = (
-    Flag("accessor-id", "The token's accessor id, or the beginning of it.", value="id"),
-    Flag("id", "The same, as it was called before.", value="id"),
+    Flag("accessor-id", "The token's accessor id, or a prefix of it.", value="id"),
+    Flag("id", "Deprecated name of -accessor-id.", value="id"),
 )
-DESCRIPTION = Flag("description", "What the token is for.", value="text")
+DESCRIPTION = Flag("description", "A description of the token.", value="text")
 
 COMMANDS = (
     acl.group("acl token", "Manage Consul's ACL tokens"),
@@ -173,7 +173,7 @@ COMMANDS = (
             *acl.link_flags("policy"),
             *acl.link_flags("role"),
             *acl.identity_flags(),
-            Flag("expires-ttl", "How long it is valid, between 1m and 24h.", value="duration"),
+            Flag("expires-ttl", "The token's lifetime, between 1m and 24h.", value="duration"),
             *acl.SHOWN,
             *HTTP_FLAGS,
         ),
@@ -185,10 +185,10 @@ COMMANDS = (
         flags=(
             *WHICH,
             DESCRIPTION,
-            *acl.link_flags("policy", about="replaces those that it has"),
-            *acl.link_flags("policy", "append-", "added to those that it has"),
-            *acl.link_flags("role", about="replaces those that it has"),
-            *acl.link_flags("role", "append-", "added to those that it has"),
+            *acl.link_flags("policy", about="replaces the token's list"),
+            *acl.link_flags("policy", "append-", "appended to the token's list"),
+            *acl.link_flags("role", about="replaces the token's list"),
+            *acl.link_flags("role", "append-", "appended to the token's list"),
             *acl.identity_flags(),
             *acl.identity_flags("append-"),
             *acl.SHOWN,
@@ -208,8 +208,8 @@ COMMANDS = (
         _read,
         flags=(
             *WHICH,
-            Flag("self", "The token with which the agent is asked.", False),
-            Flag("expanded", "With the rules of all policies that it has.", False),
+            Flag("self", "Read the token that this command uses.", False),
+            Flag("expanded", "Show the rules of all the token's policies.", False),
             *acl.SHOWN,
             *HTTP_FLAGS,
         ),

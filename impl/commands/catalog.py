@@ -14,7 +14,7 @@ from splitbrain.impl.command import Command, Flag, Given, complain, content, pai
 NOTHING = "No nodes match the given query - try expanding your search."
 NO_SERVICES = "No services match the given query - try expanding your search."
 
-NODE_META = Flag("node-meta", "Only of nodes with this in their meta data.", (), "key=value")
+NODE_META = Flag("node-meta", "Only nodes with this metadata.", (), "key=value")
 
 
 def _node_meta(given: Given) -> list[str]:
@@ -72,7 +72,7 @@ def _services(given: Given) -> None:
 
 
 COMMANDS = (
-    Command("catalog", "Look at nodes and services"),
+    Command("catalog", "List datacenters, nodes and services"),
     Command("catalog datacenters", "List all datacenters, the nearest first", _datacenters, flags=HTTP_FLAGS),
     Command(
         "catalog nodes",
@@ -80,10 +80,10 @@ COMMANDS = (
         _nodes,
         flags=(
             Flag("detailed", "Show whole ids, all addresses and meta data.", False),
-            Flag("near", "The nearest to this node first; _agent is the agent's own.", value="node"),
+            Flag("near", "Sort by distance from this node; _agent is the agent's own node.", value="node"),
             NODE_META,
             Flag("service", "Only nodes with this service.", value="name"),
-            Flag("filter", "Only nodes for which this holds.", value="expression"),
+            Flag("filter", "Only nodes that match this filter expression.", value="expression"),
             *HTTP_FLAGS,
         ),
     ),
@@ -92,7 +92,7 @@ COMMANDS = (
         "List the services",
         _services,
         flags=(
-            Flag("node", "Only those on this node.", value="name"),
+            Flag("node", "Only services on this node.", value="name"),
             NODE_META,
             Flag("tags", "Show the tags as well.", False),
             *HTTP_FLAGS,

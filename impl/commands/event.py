@@ -33,15 +33,16 @@ def _event(given: Given) -> None:
 COMMANDS = (
     Command(
         "event",
-        "Send word to all agents",
+        "Send an event to all agents",
         _event,
         "[PAYLOAD]",
-        "Gossip carries an event to all agents of the datacenter. The filters say who is to heed it.",
+        "Gossip carries an event to all agents of the datacenter. The filters select the agents that "
+        "deliver it.",
         (
             Flag("name", "Of the event.", value="name"),
             Flag("node", "Only agents whose name matches.", value="regexp"),
             Flag("service", "Only agents with a service whose name matches.", value="regexp"),
-            Flag("tag", "With -service: and that has a tag that matches.", value="regexp"),
+            Flag("tag", "With -service: only services with a matching tag.", value="regexp"),
             *CLIENT_FLAGS,
         ),
     ),

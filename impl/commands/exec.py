@@ -7,8 +7,8 @@ from splitbrain.impl.command import Command, Given, Refused
 
 def _exec(given: Given) -> None:
     raise Refused(
-        "Remote execution is switched off on all agents (disable_remote_exec), and cannot be switched on: "
-        "whoever reached one of them would command all machines."
+        "Remote execution is always disabled (disable_remote_exec): access to one agent would give control "
+        "of all machines."
     )
 
 

@@ -19,13 +19,13 @@ def _force_leave(given: Given) -> None:
 COMMANDS = (
     Command(
         "force-leave",
-        "Give up a member that has failed",
+        "Mark a failed member as left",
         _force_leave,
         "NODE",
-        "A member that has failed counts as one that left, and is not waited for. One that lives comes back.",
+        "The cluster treats a failed member as left, and stops reconnecting to it. A live member rejoins.",
         (
-            Flag("prune", "Forget it at once, so that it is in no list any more.", False),
-            Flag("wan", "Only in the pool of the servers of all datacenters.", False),
+            Flag("prune", "Remove the member from all lists at once.", False),
+            Flag("wan", "Only in the WAN pool.", False),
             *CLIENT_FLAGS,
         ),
     ),

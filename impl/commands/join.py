@@ -27,10 +27,10 @@ def _join(given: Given) -> None:
 COMMANDS = (
     Command(
         "join",
-        "Have the agent join a cluster",
+        "Tell the agent to join a cluster",
         _join,
         "ADDRESS...",
-        "Has the agent join the cluster of which the agents at these addresses are. One is enough.",
+        "Joins the cluster of the agents at these addresses. One address is enough.",
         (Flag("wan", "Join servers of other datacenters.", False), *CLIENT_FLAGS),
     ),
 )

@@ -19,8 +19,8 @@ def _keygen(given: Given) -> None:
 COMMANDS = (
     Command(
         "keygen",
-        "Make a key to encrypt gossip with",
+        "Create a key for gossip encryption",
         _keygen,
-        about="Makes a key of 32 bytes, as `encrypt` in the configuration of agents takes it.",
+        about="Creates a 32-byte key for the agents' `encrypt` setting.",
     ),
 )

@@ -62,18 +62,23 @@ def _shown(ring: Mapping[str, Any], which: str) -> str:
 COMMANDS = (
     Command(
         "keyring",
-        "Look at the keys of encrypted gossip, and exchange them",
+        "List and rotate the keys of gossip encryption",
         _keyring,
-        about="Changes the keys of all agents in all datacenters while they run: -install the new key, -use "
-        "it, -remove the old one. Each step has to succeed before the next: one that has not is tried again.",
+        about="Rotates the keys of all running agents in all datacenters: -install the new key, -use it, "
+        "-remove the old key. Repeat a failed step before you go on to the next.",
         flags=(
-            Flag("list", "List all keys, and on how many agents each is.", False),
-            Flag("list-primary", "The same of the keys that encrypt.", False),
-            Flag("install", "Have all agents understand this key.", value="key"),
-            Flag("use", "Have all agents encrypt with this key.", value="key"),
-            Flag("remove", "Have all agents forget this key.", value="key"),
-            Flag("relay-factor", "By way of how many others (0 to 5) each answer comes as well.", 0, "count"),
-            Flag("local-only", "List the keys of the agent's own datacenter alone.", False),
+            Flag("list", "List all keys, and how many agents have each.", False),
+            Flag("list-primary", "List only the primary keys, which encrypt.", False),
+            Flag("install", "Install this key on all agents.", value="key"),
+            Flag("use", "Make this key the primary key of all agents.", value="key"),
+            Flag("remove", "Remove this key from all agents.", value="key"),
+            Flag(
+                "relay-factor",
+                "Also relay each response through this many other agents (0 to 5).",
+                0,
+                "count",
+            ),
+            Flag("local-only", "List only the keys of the agent's datacenter.", False),
             *CLIENT_FLAGS,
         ),
     ),

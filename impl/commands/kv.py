@@ -15,8 +15,8 @@ from typing import Any
 from splitbrain.impl.client import HTTP_FLAGS, Answered, Client
 from splitbrain.impl.command import Command, Flag, Given, Refused, WrongCommand, content, say
 
-CAS = Flag("cas", "Only if the key has the -modify-index that is given.", False)
-MODIFY_INDEX = Flag("modify-index", "Of the key, for -cas. 0: there must be no such key.", 0, "index")
+CAS = Flag("cas", "Only if the key has the given -modify-index.", False)
+MODIFY_INDEX = Flag("modify-index", "The expected index for -cas. 0: the key must not exist.", 0, "index")
 
 
 def _key(given: Given) -> str:
@@ -154,15 +154,15 @@ COMMANDS = (
     Command("kv", "Read and write keys"),
     Command(
         "kv get",
-        "Show a key, or those below it",
+        "Read a key, or all keys with a prefix",
         _get,
         "[KEY_OR_PREFIX]",
         "Writes the key's value as it is, and exits with 1 if there is no such key.",
         (
             Flag("base64", "Show values in base 64.", False),
             Flag("detailed", "Show indexes, flags and session as well.", False),
-            Flag("keys", "Only the names of the keys that begin so, up to the next separator.", False),
-            Flag("recurse", "All keys that begin so.", False),
+            Flag("keys", "List only the names of keys with this prefix, up to the next separator.", False),
+            Flag("recurse", "Read all keys with this prefix.", False),
             Flag("separator", "With -keys.", "/", "text"),
             *HTTP_FLAGS,
         ),
@@ -172,13 +172,13 @@ COMMANDS = (
         "Write a key",
         _put,
         "KEY [DATA]",
-        "Writes DATA, which is @FILE for what a file has, and - for standard input.",
+        "Writes DATA to the key. @FILE reads the data from a file, and - from standard input.",
         (
             CAS,
-            Flag("flags", "A number that goes with the key, for whatever you like.", 0, "number"),
+            Flag("flags", "An opaque number to store with the key.", 0, "number"),
             Flag("base64", "DATA is in base 64.", False),
             MODIFY_INDEX,
-            Flag("session", "Which session locks or unlocks the key.", value="id"),
+            Flag("session", "The session that locks or unlocks the key.", value="id"),
             Flag("acquire", "Lock the key for the -session.", False),
             Flag("release", "Unlock the key, which the -session holds.", False),
             *HTTP_FLAGS,
@@ -186,25 +186,25 @@ COMMANDS = (
     ),
     Command(
         "kv delete",
-        "Remove a key, or all below it",
+        "Delete a key, or all keys with a prefix",
         _delete,
         "KEY_OR_PREFIX",
-        flags=(CAS, MODIFY_INDEX, Flag("recurse", "All keys that begin so.", False), *HTTP_FLAGS),
+        flags=(CAS, MODIFY_INDEX, Flag("recurse", "Delete all keys with this prefix.", False), *HTTP_FLAGS),
     ),
     Command(
         "kv export",
-        "Write keys and values as JSON",
+        "Export keys and values as JSON",
         _export,
         "[KEY_OR_PREFIX]",
-        "Writes all keys that begin so, in the form that `kv import` takes, here and in Consul.",
+        "Prints all keys with this prefix in the format of `kv import`, which Consul reads, too.",
         HTTP_FLAGS,
     ),
     Command(
         "kv import",
-        "Read keys and values from JSON",
+        "Import keys and values from JSON",
         _import,
         "DATA",
-        "DATA is what `kv export` writes: @FILE for what a file has, - for standard input.",
-        (Flag("prefix", "Put all keys below this one.", value="key"), *HTTP_FLAGS),
+        "DATA is the output of `kv export`. @FILE reads it from a file, and - from standard input.",
+        (Flag("prefix", "Put this prefix before all keys.", value="key"), *HTTP_FLAGS),
     ),
 )

@@ -15,4 +15,4 @@ def _leave(given: Given) -> None:
     say("Graceful leave complete")
 
 
-COMMANDS = (Command("leave", "Have the agent leave the cluster, and end", _leave, flags=CLIENT_FLAGS),)
+COMMANDS = (Command("leave", "Tell the agent to leave the cluster and exit", _leave, flags=CLIENT_FLAGS),)

@@ -145,15 +145,18 @@ COMMANDS = (
         "Runs a command on one machine at a time, and ends it if the lock is lost. The command has "
         "CONSUL_LOCK_HELD=true. Exits with 1 if there was no lock, or if it was lost.",
         (
-            Flag("n", "So many may run at a time.", 1, "number"),
-            Flag("timeout", "Give up if there is no lock after so long. 0: never.", "0", "duration"),
-            Flag("try", "The same, as it was called once.", "0", "duration"),
+            Flag("n", "The number of commands that may run at a time.", 1, "number"),
+            Flag("timeout", "Give up if the lock is not acquired in this time. 0: never.", "0", "duration"),
+            Flag("try", "Deprecated name of -timeout.", "0", "duration"),
             Flag("child-exit-code", "Exit with 2 if the command fails.", False),
-            Flag("name", "Of the session. Default: made of the command."),
-            Flag("pass-stdin", "The command reads this one's standard input.", False),
+            Flag("name", "The session's name. Default: derived from the command."),
+            Flag("pass-stdin", "Pass standard input to the command.", False),
             Flag("shell", "A shell (SHELL) runs the command.", True),
             Flag(
-                "monitor-retry", "Taken, and not needed: a lock is lost when its session may be.", 3, "number"
+                "monitor-retry",
+                "Accepted and ignored: the lock counts as lost as soon as its session may have ended.",
+                3,
+                "number",
             ),
             Flag("verbose", "Taken, and not needed.", False),
             *HTTP_FLAGS,

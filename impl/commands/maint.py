@@ -42,13 +42,13 @@ COMMANDS = (
         "maint",
         "Take a node or a service out of service for a while",
         _maint,
-        about="Under maintenance, neither DNS nor the API finds the node or the service among those that are "
-        "well. It lasts until it is disabled, also if the agent restarts. Without flags: says what is under "
+        about="DNS and health queries omit a node or service that is under maintenance. Maintenance lasts "
+        "until it is disabled, even across restarts. Without flags, the command lists everything under "
         "maintenance.",
         flags=(
             Flag("enable", "Begin.", False),
             Flag("disable", "End.", False),
-            Flag("reason", "With -enable: for those who wonder.", value="text"),
+            Flag("reason", "With -enable: the reason for the maintenance.", value="text"),
             Flag("service", "Only the service with this id.", value="id"),
             *CLIENT_FLAGS,
         ),

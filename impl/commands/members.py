@@ -70,8 +70,8 @@ COMMANDS = (
         _members,
         about="Lists the members that the agent knows, the servers first. Exits with 2 if there is none.",
         flags=(
-            Flag("detailed", "Show all tags that each member tells of itself.", False),
-            Flag("wan", "The servers of all datacenters, instead of this one's members.", False),
+            Flag("detailed", "Show all tags of each member.", False),
+            Flag("wan", "List the WAN pool, which has the servers of all datacenters.", False),
             Flag(
                 "status", "Only members whose status matches: alive, leaving, left or failed.", ".*", "regexp"
             ),

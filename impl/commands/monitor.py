@@ -32,7 +32,7 @@ COMMANDS = (
         "monitor",
         "Follow the agent's log",
         _monitor,
-        about="Writes the agent's log as it goes on, perhaps in more detail than the agent itself does.",
+        about="Streams the agent's log. The level may be more detailed than the agent's own.",
         flags=(
             Flag("log-level", "trace, debug, info, warn or error.", "INFO", "level"),
             Flag("log-json", "A JSON object a line.", False),

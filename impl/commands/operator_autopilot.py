@@ -15,19 +15,24 @@ from splitbrain.impl.command import FORMAT, Command, Flag, Given, Refused, Wrong
 PATH = "/v1/operator/autopilot/configuration"
 
 SETTINGS = (
-    ("cleanup-dead-servers", "CleanupDeadServers", "Forget dead servers that have been replaced.", bool),
+    ("cleanup-dead-servers", "CleanupDeadServers", "Remove dead servers that have been replaced.", bool),
     (
         "max-trailing-logs",
         "MaxTrailingLogs",
         "A server that lags behind by more entries is not healthy.",
         int,
     ),
-    ("min-quorum", "MinQuorum", "Forget dead servers only while so many others vote.", int),
-    ("last-contact-threshold", "LastContactThreshold", "Nor is one that was not heard for so long.", str),
+    ("min-quorum", "MinQuorum", "Never remove dead servers below this number of voters.", int),
+    (
+        "last-contact-threshold",
+        "LastContactThreshold",
+        "A server that is silent for longer is not healthy.",
+        str,
+    ),
     (
         "server-stabilization-time",
         "ServerStabilizationTime",
-        "A new server votes once healthy for so long.",
+        "A new server must be healthy for this long before it votes.",
         str,
     ),
 )
@@ -52,7 +57,7 @@ def _set(given: Given) -> None:
         try:
             settings[name] = {"true": True, "false": False}[text.lower()] if kind is bool else kind(text)
         except (ValueError, KeyError):
-            raise WrongCommand(f"-{flag}: {text!r} is not what it takes") from None
+            raise WrongCommand(f"-{flag}: invalid value {text!r}") from None
     if not client.ask("PUT", PATH, settings, cas=settings["ModifyIndex"]):
         raise Refused("Configuration could not be atomically updated, please try again")
     say("Configuration updated!")
@@ -98,7 +103,7 @@ def _server(server: Mapping[str, Any]) -> list[str]:
 
 
 COMMANDS = (
-    Command("operator autopilot", "How the cluster looks after its servers"),
+    Command("operator autopilot", "Configure the automatic management of servers"),
     Command("operator autopilot get-config", "Show the settings", _get, flags=HTTP_FLAGS),
     Command(
         "operator autopilot set-config",
@@ -106,5 +111,7 @@ COMMANDS = (
         _set,
         flags=(*(Flag(flag, about, None) for flag, _, about, _ in SETTINGS), *HTTP_FLAGS),
     ),
-    Command("operator autopilot state", "Show how the servers are", _state, flags=(FORMAT, *HTTP_FLAGS)),
+    Command(
+        "operator autopilot state", "Show the health of the servers", _state, flags=(FORMAT, *HTTP_FLAGS)
+    ),
 )

@@ -56,25 +56,25 @@ def _remove_peer(given: Given) -> None:
 def _transfer_leader(given: Given) -> None:
     given.only(0)
     if not Client(given).ask("PUT", "/v1/operator/raft/transfer-leader", id=given["id"] or None)["Success"]:
-        raise Refused("Failed to transfer leadership: nobody took it over, and the old leader goes on")
+        raise Refused("Failed to transfer leadership: no server took over, so the leader is unchanged")
     say("Success")
 
 
 COMMANDS = (
-    Command("operator", "Tools for those who keep a cluster running"),
-    Command("operator raft", "Look at the Raft cluster, and change it"),
+    Command("operator", "Tools for cluster operators"),
+    Command("operator raft", "Inspect and change the Raft configuration"),
     Command(
         "operator raft list-peers",
         "List the servers of the Raft cluster",
         _list_peers,
-        about="Lists the servers of the Raft cluster, and whether the leader hears each.",
+        about="Lists the servers of the Raft cluster, and whether each is in contact with the leader.",
         flags=HTTP_FLAGS,
     ),
     Command(
         "operator raft remove-peer",
-        "Take a dead server out of the Raft cluster",
+        "Remove a dead server from the Raft cluster",
         _remove_peer,
-        about="Takes a dead server out of the Raft cluster, if those that live are a quorum without it.",
+        about="Removes a dead server from the Raft cluster, if the live servers have a quorum without it.",
         flags=(
             Flag("address", "The server's IP:PORT.", value="address"),
             Flag("id", "The server's id.", value="id"),
@@ -86,7 +86,7 @@ COMMANDS = (
         "Have another server lead",
         _transfer_leader,
         flags=(
-            Flag("id", "The server's id. Default: whichever is most up to date.", value="id"),
+            Flag("id", "The server's id. Default: the most up-to-date server.", value="id"),
             *HTTP_FLAGS,
         ),
     ),

@@ -53,7 +53,7 @@ COMMANDS = (
         _instances,
         flags=(
             Flag("billable", "Only ordinary services.", False),
-            Flag("connect", "Only what belongs to a service mesh.", False),
+            Flag("connect", "Only the instances of a service mesh.", False),
             Flag("all-datacenters", "Of all datacenters.", False),
             *HTTP_FLAGS,
         ),

@@ -20,10 +20,10 @@ def _reload(given: Given) -> None:
 COMMANDS = (
     Command(
         "reload",
-        "Have the agent read its configuration files again",
+        "Reload the agent's configuration files",
         _reload,
-        about="The agent reads its configuration files again, as on SIGHUP, and says which settings wait "
-        "for a restart. If a file is wrong nothing changes.",
+        about="The agent rereads its configuration files, as on SIGHUP, and lists the settings that need a "
+        "restart. If a file has an error, nothing changes.",
         flags=CLIENT_FLAGS,
     ),
 )

@@ -39,7 +39,7 @@ def _coordinate(client: Client, node: str, wan: bool) -> Coordinate:
     for entry in entries:
         if entry["Node"].lower() in (name.lower(), node.lower()):
             return msgspec.convert(entry["Coord"], Coordinate)
-    raise Refused(f'Could not find a coordinate for node "{node}": there is none, or it is new')
+    raise Refused(f'Could not find a coordinate for node "{node}": the node is unknown or new')
 
 
 COMMANDS = (
@@ -48,8 +48,8 @@ COMMANDS = (
         "Estimate the round trip time between two nodes",
         _rtt,
         "NODE [NODE]",
-        "Estimates the round trip time between two nodes, by their network coordinates. The second one is "
-        "the agent's own, if there is none. With -wan they are servers, named NODE.DATACENTER.",
+        "Estimates the round trip time between two nodes from their network coordinates. The second node "
+        "defaults to the agent's. With -wan both are servers, named NODE.DATACENTER.",
         (Flag("wan", "Between servers of different datacenters.", False), *CLIENT_FLAGS),
     ),
 )

@@ -93,12 +93,12 @@ COMMANDS = (
             Flag("name", "Of the service.", value="name"),
             Flag("address", "Default: the node's.", value="address"),
             Flag("port", "Where it listens.", 0, "port"),
-            Flag("socket", "Where it listens, if that is a socket in the file system.", value="path"),
-            Flag("meta", "Goes with the service. May be given several times.", (), "key=value"),
+            Flag("socket", "The path of the service's unix socket.", value="path"),
+            Flag("meta", "Metadata of the service. May be given several times.", (), "key=value"),
             Flag("tag", "May be given several times.", (), "tag"),
             Flag(
                 "tagged-address",
-                "Another address, by a name. May be given several times.",
+                "An additional named address. May be given several times.",
                 (),
                 "name=addr:port",
             ),
@@ -111,7 +111,8 @@ COMMANDS = (
         "Take services away",
         _deregister,
         "[FILE...]",
-        "Deregisters the services of configuration files, or one by its id, where they were registered.",
+        "Deregisters the services of configuration files, or one service by id. Run it against the agent "
+        "that registered them.",
         (Flag("id", "Of the service.", value="id"), *HTTP_FLAGS),
     ),
 )

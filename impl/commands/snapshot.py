@@ -157,29 +157,29 @@ COMMANDS = (
         "Save the state of the servers to a file",
         _save,
         "FILE",
-        "Saves all that the servers agree on as of one moment: keys, catalog, sessions, queries. With "
-        "-stale any server gives it, also where there is no leader.",
+        "Saves an atomic snapshot of the servers' state: keys, catalog, sessions and queries. With -stale "
+        "any server provides it, even without a leader.",
         HTTP_FLAGS,
     ),
     Command(
         "snapshot restore",
-        "Put a saved state in place of the present one",
+        "Replace the state with a snapshot",
         _restore,
         "FILE",
-        "Puts a saved state in place of the present one, in this cluster or another. Nothing happens "
-        "if the file is not whole. The servers go on meanwhile, and stay who they are.",
+        "Replaces the state of this cluster with a snapshot, which may come from another cluster. A damaged "
+        "file changes nothing. The servers keep running, and keep their Raft configuration.",
         HTTP_FLAGS,
     ),
     Command(
         "snapshot inspect",
-        "Say what is in a file",
+        "Describe the contents of a snapshot",
         _inspect,
         "FILE",
         flags=(
             FORMAT,
-            Flag("kvdetails", "Say also how much is below which key.", False),
-            Flag("kvdepth", "With -kvdetails: by so many parts of the key.", 2, "number"),
-            Flag("kvfilter", "With -kvdetails: only keys that begin so.", value="prefix"),
+            Flag("kvdetails", "Also show the space used under each key prefix.", False),
+            Flag("kvdepth", "With -kvdetails: the number of path segments in a prefix.", 2, "number"),
+            Flag("kvfilter", "With -kvdetails: only keys with this prefix.", value="prefix"),
         ),
     ),
 )

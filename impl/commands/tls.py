@@ -30,7 +30,7 @@ def _make_authority(given: Given) -> None:
     domain = given["domain"]
     _check_days(given)
     if given["additional-name-constraint"] and not given["name-constraint"]:
-        raise WrongCommand("-additional-name-constraint is of no use without -name-constraint")
+        raise WrongCommand("-additional-name-constraint requires -name-constraint")
     allowed = [*given["additional-name-constraint"], domain, "localhost"] if given["name-constraint"] else []
     certificate, key = Path(f"{domain}-agent-ca.pem"), Path(f"{domain}-agent-ca-key.pem")
     for path in (certificate, key):
@@ -100,43 +100,49 @@ def _save(path: Path, data: bytes, mode: int) -> None:
     say(f"==> Saved {path}")
 
 
-DAYS = "How many days it is good."
+DAYS = "Days until the certificate expires."
 
 COMMANDS = (
     Command("tls", "Make certificates for agents"),
-    Command("tls ca", "Make an authority that signs them"),
+    Command("tls ca", "Create a certificate authority (CA)"),
     Command(
         "tls ca create",
-        "Make an authority that signs certificates",
+        "Create a CA that signs certificates",
         _make_authority,
-        about="Makes an authority: a certificate for all agents, and its key, which nobody needs but who "
-        "makes certificates.",
+        about="Creates a CA. All agents need its certificate. Its key is needed only to create certificates.",
         flags=(
             Flag("days", DAYS, 1825, "days"),
-            Flag("domain", "The domain of the cluster's names in DNS.", "consul", "domain"),
+            Flag("domain", "The cluster's DNS domain.", "consul", "domain"),
             Flag("common-name", "The authority's name.", value="name"),
-            Flag("name-constraint", "Have it sign for localhost and -domain alone.", False),
-            Flag("additional-name-constraint", "And for this domain; several times.", (), "domain"),
+            Flag("name-constraint", "Restrict the CA to localhost and -domain.", False),
+            Flag(
+                "additional-name-constraint",
+                "Allow this domain, too. May be given several times.",
+                (),
+                "domain",
+            ),
         ),
     ),
-    Command("tls cert", "Make certificates that an authority signs"),
+    Command("tls cert", "Create certificates signed by the CA"),
     Command(
         "tls cert create",
         "Make a certificate",
         _make_certificate,
-        about="Makes a certificate for servers, for client agents, or for commands (cli).",
+        about="Creates a certificate for servers, for client agents, or for commands (cli).",
         flags=(
-            Flag("server", "For a server: whoever has it may be one.", False),
+            Flag("server", "Create a server certificate. Its holder can act as a server.", False),
             Flag("client", "For a client agent.", False),
             Flag("cli", "For commands, and other clients of the HTTPS API.", False),
             Flag("ca", "The authority's certificate.", f"{DOMAIN}-agent-ca.pem", "file"),
             Flag("key", "Its key.", f"{DOMAIN}-agent-ca-key.pem", "file"),
             Flag("dc", "The datacenter.", "dc1", "name"),
-            Flag("domain", "The domain of the cluster's names in DNS.", "consul", "domain"),
+            Flag("domain", "The cluster's DNS domain.", "consul", "domain"),
             Flag("node", "With -server: also for NODE.server.DC.DOMAIN.", value="name"),
             Flag("days", DAYS, 365, "days"),
-            Flag("additional-dnsname", "Also for this name; several times.", (), "name"),
-            Flag("additional-ipaddress", "Also for this address; several times.", (), "address"),
+            Flag("additional-dnsname", "An additional DNS name. May be given several times.", (), "name"),
+            Flag(
+                "additional-ipaddress", "An additional IP address. May be given several times.", (), "address"
+            ),
         ),
     ),
 )

@@ -33,7 +33,7 @@ COMMANDS = (
         "Check configuration files",
         _validate,
         "FILE_OR_DIRECTORY...",
-        "Reads configuration files as an agent would that is given them all, and says what is wrong.",
-        (Flag("quiet", "Say nothing if they are right.", False),),
+        "Reads configuration files as an agent would, and reports their errors.",
+        (Flag("quiet", "Print nothing if the files are valid.", False),),
     ),
 )

@@ -17,4 +17,4 @@ def _version(given: Given) -> None:
         say(f"proconsul v{VERSION}")
 
 
-COMMANDS = (Command("version", "Say which version this is", _version, flags=(FORMAT,)),)
+COMMANDS = (Command("version", "Print the version", _version, flags=(FORMAT,)),)

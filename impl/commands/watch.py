@@ -74,15 +74,15 @@ COMMANDS = (
         "Do something whenever something changes",
         _watch,
         "[COMMAND...]",
-        "Runs a command now and after each change, with what there is on its standard input, as JSON, and "
-        "the index in CONSUL_INDEX. Without a command it writes that once, and ends.",
+        "Runs a command at once and after each change. The command gets the data as JSON on standard input, "
+        "and the index in CONSUL_INDEX. Without a command, watch prints the data once and exits.",
         (
             Flag("type", "key, keyprefix, services, nodes, service, checks or event.", value="type"),
             Flag("key", "Which one, of -type=key.", value="key"),
             Flag("prefix", "Of the keys, of -type=keyprefix.", value="prefix"),
-            Flag("service", "Which one, of -type=service and -type=checks.", value="name"),
-            Flag("tag", "Of the service. May be given several times.", (), "tag"),
-            Flag("passingonly", "true: only instances that are well.", value="true|false"),
+            Flag("service", "The service to watch, for -type=service and -type=checks.", value="name"),
+            Flag("tag", "A tag of the service. May be given several times.", (), "tag"),
+            Flag("passingonly", "true: only instances that pass their checks.", value="true|false"),
             Flag("state", "Of the checks.", value="state"),
             Flag("name", "Of the event.", value="name"),
             Flag("shell", "A shell (SHELL) runs the command.", True),

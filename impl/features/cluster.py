@@ -121,7 +121,7 @@ async def _handle(exchange: Exchange) -> Response:
     try:
         said = body.decode(await exchange.body(65536), _Json)
         if said.redundancy_zone_tag or said.upgrade_version_tag:
-            raise ValueError("RedundancyZoneTag and UpgradeVersionTag: this autopilot has no such thing")
+            raise ValueError("RedundancyZoneTag and UpgradeVersionTag are not supported")
         autopilot = Autopilot(
             said.cleanup_dead_servers,
             parse_duration(said.last_contact_threshold),

@@ -79,7 +79,7 @@ class Tell(Order[bool], frozen=True, tag="Coordinate.Update"):
             raise RequestFailed("incompatible coordinate")
         places, node = server.driver.places, self.place.node.lower()
         if len(places) >= WAITING_MAX and node not in places:
-            raise RequestFailed(f"{len(places)} coordinates wait to be written: tell this one later")
+            raise RequestFailed(f"{len(places)} coordinate updates are pending: try again later")
         places[node] = self.place
         return True
 
@@ -119,7 +119,7 @@ async def keep_telling(agent: Agent, ports: Ports) -> None:
             options = Options(token=agent.tokens.agent)
             await agent.request(Tell(Place(config.node_name, agent.coordinate)), options)
         except RequestFailed as error:
-            log.debug("the leader does not know where this node is: %s", error)
+            log.debug("cannot send this node's coordinate to the leader: %s", error)
 
 
 async def write_places(leader: Leader) -> None:

@@ -86,7 +86,7 @@ class Heard:
             if not self._is_meant(event):
                 return
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
-            log.warning("an event that makes no sense, %r: %s", told.name, error)
+            log.warning("ignoring the malformed event %r: %s", told.name, error)
             return
         # Who fires one and gets no answer fires it again.
         if all(event.id != known.id for _, known in self._events):

@@ -82,9 +82,9 @@ class RemovePeer(Order[bool], frozen=True, tag="Operator.RaftRemovePeer"):
             quoted = msgspec.json.encode(self.peer).decode()
             raise RequestFailed(f"{self.by} {quoted} was not found in the Raft configuration")
         if found.leader:
-            raise RequestFailed(f"{found.node} leads: have another server lead first (transfer-leader)")
+            raise RequestFailed(f"{found.node} is the leader: run transfer-leader first")
         if found.alive:
-            raise RequestFailed(f"{found.node} is alive, and would be added again: have it leave")
+            raise RequestFailed(f"{found.node} is alive, and would be added again: tell it to leave")
         others = [peer for peer in peers if peer.voter and peer is not found]
         living = sum(peer.alive for peer in others)
         if found.voter and living <= len(others) // 2:

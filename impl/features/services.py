@@ -98,7 +98,7 @@ class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
             self.alias_node,
         )
         if any((*others, self.alias_service)):
-            raise _invalid("this agent knows checks by HTTP, TCP, script and TTL alone")
+            raise _invalid("this agent supports only HTTP, TCP, script and TTL checks")
         script = self.args or self.script_args
         if script and not scripts:
             raise _invalid(

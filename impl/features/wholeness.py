@@ -30,9 +30,9 @@ def contradiction(rows: Rows) -> str:
     ids = {key_of(one.node.lower(), one.id.lower()) for one in services.values()}
     of_services = [one for one in checks.values() if one.service_id]
     if any(one.node.lower() not in nodes for one in (*services.values(), *checks.values())):
-        return "something is on a node that is not there"
+        return "a service or check refers to a missing node"
     if not ids.issuperset(key_of(one.node.lower(), one.service_id.lower()) for one in of_services):
-        return "a check is of a service that is not there"
+        return "a check refers to a missing service"
     for schema, expected in _indexes(all_of):
         if not set(all_of(schema).values()).issuperset(expected):
             return f"there is something that {schema.name} do not lead to"

@@ -228,7 +228,7 @@ async def serve(agent: Agent, ports: Ports) -> HttpServer:
 
     where, https_port = agent.config.http, agent.config.https_port
     if https_port >= 0 and agent.tls.https is None:
-        log.warning("nobody listens on ports.https: there is no certificate (tls.https.cert_file, key_file)")
+        log.warning("ports.https is disabled: there is no certificate (tls.https.cert_file, key_file)")
         https_port = -1
     listeners: list[Listener] = []
     try:

@@ -195,8 +195,8 @@ class Driver:
             if message.source not in self._refused:
                 self._refused.add(message.source)
                 log.error(
-                    "not one cluster: %s. Of a recovery all servers that are left are told by the same "
-                    "peers.json; any other one can join with an empty data directory",
+                    "not one cluster: %s. After a recovery only the servers with the same peers.json belong "
+                    "together. Any other server can join with an empty data directory",
                     error,
                 )
         except MisdirectedMessage as error:

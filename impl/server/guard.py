@@ -188,7 +188,7 @@ class Guard:
         try:
             identity = (await self._request(ResolveToken(secret, self._config.datacenter), where)).result
         except RequestFailed as error:
-            log.error("nobody can say what a token allows: %s", error)
+            log.error("cannot resolve a token: %s", error)
             if known is None or self._acl.down_policy in ("allow", "deny"):
                 self._known.pop(secret, None)
                 return None

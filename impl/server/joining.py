@@ -49,7 +49,7 @@ async def join_configured(
         if failed:
             text = "; ".join(f"{host_port(*address)}: {error}" for address, error in failed.items())
             if not joined and tries == tries_max:
-                raise OSError(f"joined nobody in {tries} tries (retry_max): {text}")
+                raise OSError(f"could not join in {tries} tries (retry_max): {text}")
             log.log(
                 logging.INFO if joined else logging.WARNING,
                 "join failed, retrying in %.1f s: %s",

@@ -58,7 +58,9 @@ class PoolKeys:
         given = b64decode(self._config.encrypt)
         kept = [] if self._config.disable_keyring_file else self._read()
         if given and kept and given not in kept:
-            self._log.warning("%s does not have the key of the configuration: the file counts", self._file)
+            self._log.warning(
+                "%s does not have the configured key: the file overrides the configuration", self._file
+            )
         if kept or given:
             try:
                 keyring = Keyring(kept or [given], self._ports.random)

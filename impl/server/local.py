@@ -319,7 +319,9 @@ class Local:
                 since_ns = self._critical_since_ns.get(id_, now_ns)  # it may be well since another one went
                 probe = self._probes.get(id_)
                 if probe is not None and 0 < probe.deregister_after_ns <= now_ns - since_ns:
-                    log.warning("service %s has been critical for too long, and goes", probe.service_id)
+                    log.warning(
+                        "service %s has been critical for too long, and is deregistered", probe.service_id
+                    )
                     await self.deregister(probe.service_id)
 
     # --- The catalog

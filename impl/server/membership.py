@@ -283,7 +283,7 @@ class Membership:
             return
         await self._driver.transfer_ended()
         if core.role is Role.LEADER:
-            log.warning("nobody took over leadership: there is none until the next election")
+            log.warning("no server took over leadership: there is no leader until the next election")
 
     async def await_removal(self) -> None:
         """Return once the others do not count on this server any more, or have had time enough."""

@@ -51,9 +51,9 @@ def _configuration(data: bytes) -> Configuration:
         raise BrokenPeers(str(error)) from error
     servers = tuple(Server(peer.id, peer.address, not peer.non_voter) for peer in peers)
     if len({server.id for server in servers}) < len(servers):
-        raise BrokenPeers("a server is in it twice")
+        raise BrokenPeers("it lists a server twice")
     if not any(server.voter for server in servers):
-        raise BrokenPeers("nobody in it may vote")
+        raise BrokenPeers("it lists no voter")
     return Configuration(servers)
 
 

@@ -146,7 +146,7 @@ class _Connection(Frames):
         if self._port.guests.admit(address):
             self._guest = address
         else:
-            self.reject("its address has as many as it may have")
+            self.reject("its address has too many connections")
 
     def opened(self, kind: int) -> None:
         if self._deadline is not None:

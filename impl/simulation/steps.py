@@ -139,9 +139,13 @@ class Steps:
             case AppendReply():
                 link = message.source, message.target
                 if message.rejected:
-                    return "log", f"No: I am in term {term}, and my log ends otherwise."
+                    return "log", f"No: I am in term {term}, and my log does not match."
                 before, self._news[link] = self._news.get(link), (term, message.index)
-                return None if before == self._news[link] else ("log", f"I have all up to {message.index}.")
+                return (
+                    None
+                    if before == self._news[link]
+                    else ("log", f"I have all entries up to {message.index}.")
+                )
             case InstallSnapshot():
                 return ("log", f"Here is the state after entry {message.index}.") if message.done else None
             case SnapshotReply():

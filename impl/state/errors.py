@@ -14,7 +14,7 @@ class GarbledCommand(StateError):
     """
 
     def __init__(self, index: int, why: str) -> None:
-        super().__init__(f"the command at index {index} makes no sense: {why}")
+        super().__init__(f"the command at index {index} is malformed: {why}")
         self.index = index
 
 

@@ -71,7 +71,7 @@ def test_an_event_that_nobody_looked_for_in_time_is_a_doubt(recorded: Recorded) 
     # That it was there much later does not tell when it came.
     much_later = judged(recorded, fire(1, "a"), looks(2, n1="a", n2="a"), looks(60, **all_of("a")))
     assert much_later.valid == "unknown"
-    assert much_later.details["deliveries that nobody looked for in time"] == 1
+    assert much_later.details["deliveries not checked in time"] == 1
     assert much_later.details["deliveries judged"] == 2
 
 

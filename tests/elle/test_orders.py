@@ -165,7 +165,7 @@ def test_that_not_all_orders_were_tried_is_told(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(witness, "PART_MAX", 3)
     for name, limit, why in (
         ("WORK_MAX", 1, "there are too many to try them all"),
-        ("TRANSACTIONS_MAX", 3, "of more than 3 transactions not all are tried"),
+        ("TRANSACTIONS_MAX", 3, "not all orders of more than 3 transactions are tried"),
     ):
         with monkeypatch.context() as patch:
             patch.setattr(orders, name, limit)

@@ -212,7 +212,9 @@ def test_if_inference_is_cut_short_what_was_not_found_is_not_ruled_out(
     stale = from_history(all_at_once(*news, [["r", "x", 2], ["w", "z", 1]], [["r", "z", 1], ["r", "x", 1]]))
     analysis = analyse(stale, REGISTERS, Options(("serializable",)))
     assert analysis.valid == "unknown"
-    assert "nobody saw the order of some writes, and of more than 3" in analysis.verdict().summary
+    assert (
+        "nobody saw the order of some writes, and not all orders of more than 3" in analysis.verdict().summary
+    )
     # What reads name is known all the same.
     assert analyse(stale, REGISTERS, Options(("read-committed",))).valid == "valid"
     circle = all_at_once([["w", "x", 1], ["r", "y", 1]], [["w", "y", 1], ["r", "x", 1]])

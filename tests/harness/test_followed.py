@@ -179,7 +179,7 @@ def test_without_a_terminal_nobody_is_waited_for(tmp_path: Path) -> None:
     os.close(reading)
     os.close(writing)
     assert "  a shell on n2: open n2" in said
-    assert "no terminal" in said[-1]
+    assert "not a terminal" in said[-1]
 
 
 def test_on_a_terminal_it_waits_for_enter(tmp_path: Path) -> None:

@@ -91,7 +91,7 @@ def test_ones_own_class_is_found_in_the_current_directory(own: str) -> None:
 def test_a_system_that_has_forgotten_a_method_is_none(own: str, name: str, lacking: str) -> None:
     with pytest.raises(
         UnknownName,
-        match=f"system '{own}:{name}' lacks {lacking}: splitbrain.System says what each is for",
+        match=f"system '{own}:{name}' lacks {lacking}: splitbrain.System documents each method",
     ):
         registry.system(f"{own}:{name}")
 

@@ -581,7 +581,7 @@ def test_a_run_that_a_second_ctrl_c_ended_says_how_to_judge_it(
     (bench.directory / "history.jsonl").write_text("{}\n")
     with pytest.raises(KeyboardInterrupt):
         execution._drive(bench.test, bench.world, bench.directory, told, False)
-    assert f"judged by: splitbrain check {bench.directory}\n" in told.getvalue()
+    assert f"so far, run: splitbrain check {bench.directory}\n" in told.getvalue()
 
 
 def test_ctrl_c_during_the_set_up_ends_it(bench: Bench) -> None:

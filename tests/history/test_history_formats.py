@@ -112,7 +112,7 @@ def test_a_client_that_goes_on_after_an_unknown_outcome_is_another_process(tmp_p
     events = ((0, ":invoke"), (0, ":info"), (0, ":invoke"), (0, ":ok"), (0, ":invoke"))
     history = read(file(tmp_path, timed(*((at, *event) for at, event in enumerate(events)))))
     assert [op.process for op in history.ops] == [0, 0, 1, 1, 1]
-    assert "as other processes, from 1 on" in history.warnings[0]
+    assert "new process numbers, from 1 on" in history.warnings[0]
 
 
 @pytest.mark.parametrize(("read_from", "keys"), [("[1 nil]", [1]), ("nil", [None])])

@@ -172,7 +172,7 @@ def test_a_planned_night_has_the_runs_that_its_record_names(nights: Nights) -> N
 @pytest.mark.parametrize(
     ("state", "word", "said"),
     [
-        ("skipped", "All that ran kept its promises", "The plan is done: 1 done, 1 skipped."),
+        ("skipped", "All runs kept their promises", "The plan is done: 1 done, 1 skipped."),
         (
             "interrupted",
             "Nothing failed, but some runs did not finish",

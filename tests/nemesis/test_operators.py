@@ -211,7 +211,7 @@ class Kept(Memory):
 def test_a_system_is_maintained_as_its_adapter_declares_and_who_refuses_is_told(tmp_path: Path) -> None:
     able = ALL | {"operations", f"{OPERATION}compaction", f"{OPERATION}reload"}
     assert {event.value[1] for event in starts(package("maintenance:reload", able))} == {"reload"}
-    with pytest.raises(NemesisError, match="the system's adapter cannot do what its operators do"):
+    with pytest.raises(NemesisError, match="the system's adapter cannot perform maintenance operations"):
         package("maintenance", ALL)
 
     async def work(cluster: Watched, environment: Environment) -> None:

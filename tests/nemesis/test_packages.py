@@ -310,7 +310,7 @@ def test_a_fault_hits_somebody_though_another_one_has_ended_whom_it_was_to_hit(t
         await cluster.kill("n2")
         environment = replace(environment, one="n2")
         told = await package("pause").nemesis.invoke(environment, Operation("start-pause", "one"))
-        assert len(told["nodes"]) == 1 and "another node was taken" in told["note"]
+        assert len(told["nodes"]) == 1 and "another node was chosen" in told["note"]
 
     on_cluster(tmp_path, work)
 
@@ -461,7 +461,7 @@ def test_a_world_that_can_only_lose_packets_gets_the_losses() -> None:
     kinds = [event.value for event in starts(package("network", SIMULATED - {"delay", "duplication"}))]
     assert kinds
     assert all(value.keys() == {"links", "lost"} for value in kinds)
-    with pytest.raises(NemesisError, match="lose some of what one node sends another"):
+    with pytest.raises(NemesisError, match="lose some packets from one node to another"):
         package("network", SIMULATED - {"loss", "delay", "duplication"})
 
 
@@ -503,7 +503,7 @@ def test_a_world_gets_each_kind_of_trouble_that_it_can_make_and_by_its_name_that
     assert kernels == {None, *KINDS}
     assert {event.value.get("target") for event in starts(package("network", SIMULATED))} == {None}
     assert {event.value["target"] for event in starts(package("network:resets"))} == {"resets"}
-    with pytest.raises(NemesisError, match="network: the world cannot reset the streams"):
+    with pytest.raises(NemesisError, match="network: the world cannot reset established connections"):
         package("network:resets", ALL - {"resets"})
     with pytest.raises(
         NemesisError, match=r"network: no target 'rain'; there are all, half, one, loss, .*resets"

@@ -340,7 +340,7 @@ def test_a_snapshot_of_what_nobody_has_committed_is_seen(cluster: Cluster) -> No
     index = core.last_index + 10
     core.log.reset(index, core.term, core.commit_index)
     core.commit_index = index
-    with pytest.raises(PropertyViolated, match="nobody had committed"):
+    with pytest.raises(PropertyViolated, match="no server had committed"):
         cluster.invariants.observe(core)
 
 
@@ -359,7 +359,7 @@ def test_a_snapshot_is_taken_on_trust_only_at_the_beginning() -> None:
     late = follower("3")
     late.log.reset(9, 1, 0)
     late.commit_index = late.applied_index = 9
-    with pytest.raises(PropertyViolated, match="nobody had committed"):
+    with pytest.raises(PropertyViolated, match="no server had committed"):
         invariants.started(late)
 
 

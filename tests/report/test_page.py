@@ -114,7 +114,7 @@ def test_a_history_that_contradicts_itself_is_not_drawn(synthetic: Synthetic, tm
     lines = (tmp_path / "history.jsonl").read_bytes().splitlines(keepends=True)
     (tmp_path / "history.jsonl").write_bytes(b"".join(lines[:10] + lines[12:]))
     words = words_of(splitbrain.harness.report.write(tmp_path).read_text(encoding="utf-8"))
-    assert "The history cannot be trusted, and nothing of it is shown" in words
+    assert "The history cannot be trusted, so it is not shown" in words
     assert "history.jsonl:11" in words
     assert "There is no history to draw." in words
 

@@ -46,7 +46,7 @@ async def test_a_leader_is_not_flooded(cluster: Any) -> None:
         place = Place("", leader.coordinate)
         leader._driver.places |= {f"n{number}": place for number in range(WAITING_MAX)}
         assert (await leader.request(Tell(Place("n7", leader.coordinate)))).result
-        with pytest.raises(RequestFailed, match=f"{WAITING_MAX} coordinates wait to be written"):
+        with pytest.raises(RequestFailed, match=f"{WAITING_MAX} coordinate updates are pending"):
             await leader.request(Tell(Place("new", leader.coordinate)))
 
 

@@ -202,7 +202,7 @@ async def test_the_operator_removes_the_dead_and_nobody_whom_the_quorum_needs(
             (node.name, node is leader, True) for node in c.servers
         }
         for peer, why in (
-            (leader.config.node_id, "leads: have another"),
+            (leader.config.node_id, "is the leader: run transfer-leader"),
             (asked.config.node_id, "is alive, and would be added again"),
             ("nobody", "was not found"),
         ):

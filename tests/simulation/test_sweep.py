@@ -133,7 +133,7 @@ def test_ctrl_c_ends_a_sweep_and_not_only_the_seed_that_is_under_way(
     arguments = ["--seeds=0:9", "--workload=register", "--nemesis=none", "--time-limit=1", "--jobs=1"]
     assert main(["sweep", *arguments, f"--failures={tmp_path / 'none'}"]) == 130
     told = capsys.readouterr().out
-    assert "1 seeds" in told and "stopped by Ctrl-C" in told
+    assert "1 run," in told and "stopped by Ctrl-C" in told
 
 
 def interrupt_at(monkeypatch: pytest.MonkeyPatch, phase: str, run: int) -> None:
@@ -216,7 +216,7 @@ def test_the_command_sweeps_with_progress_and_exits_by_the_weightiest_outcome(
     ]
     assert main([*arguments, f"--failures={tmp_path / 'none'}"]) == 0
     told = capsys.readouterr().out
-    assert "2 seeds" in told and "virtual seconds a second" in told and "no faults" in told
+    assert "2 runs" in told and "virtual seconds a second" in told and "no faults" in told
 
     agent = "--bug=AppliesByChance"
     assert main([*arguments, agent, f"--failures={tmp_path / 'some'}"]) == 1

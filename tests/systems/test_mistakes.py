@@ -117,7 +117,7 @@ def test_the_adapter_is_right(tmp_path: Path) -> None:
         ),
         pytest.param(
             "    def recovery_bound", "    def recovery_bond",
-            r"system 'mine:Store' lacks recovery_bound: splitbrain.System says what each is for",
+            r"system 'mine:Store' lacks recovery_bound: splitbrain.System documents each method",
             id="a method that is misspelt",
         ),
         pytest.param(
@@ -187,7 +187,8 @@ def test_the_adapter_is_right(tmp_path: Path) -> None:
         ),
         pytest.param(
             "json.loads(answer)", "json.loads(answer)['value']",
-            r"a client of n1 failed at `read`: KeyError: 'value' \(.*mine.py:\d+\)\. A client raises Refused",
+            r"a client of n1 failed at `read`: KeyError: 'value' \(.*mine.py:\d+\)\. "
+            "A client must raise Refused",
             id="an exception that says no outcome",
         ),
         pytest.param(

@@ -87,7 +87,7 @@ def _hours_off(log: Path) -> int | None:
 
 def test_a_process_that_cannot_be_changed_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def body(cluster: NetnsCluster) -> None:
-        with pytest.raises(InjectionError, match="have a node's monotonic clock run fast or slow"):
+        with pytest.raises(InjectionError, match="make a node's monotonic clock and timers run fast or slow"):
             await cluster.set_clock("n1", Skew(rate=1.1))
 
     on_cluster(tmp_path, body)

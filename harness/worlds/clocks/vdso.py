@@ -78,11 +78,11 @@ class _Functions(NamedTuple):
 def _functions() -> _Functions:
     """Raises Unfit."""
     if platform.machine() != "x86_64":
-        raise Unfit(f"clocks are set off on x86-64 alone, and this is {platform.machine()}")
+        raise Unfit(f"clock faults need x86-64, and this machine is {platform.machine()}")
     with open("/proc/self/maps") as maps:
         areas = [line.split()[0].split("-") for line in maps if line.rstrip().endswith("[vdso]")]
     if not areas:
-        raise Unfit("the kernel gives processes no vDSO: it was started with vdso=0, or is none of Linux's")
+        raise Unfit("the kernel gives processes no vDSO: it was booted with vdso=0, or is not Linux")
     first, last = (int(address, 16) for address in areas[0])
     image = ptrace.read(os.getpid(), first, last - first)
     places, end = _parse(image)
@@ -167,7 +167,7 @@ def _base(process: int) -> int:
     base = entries.get(_AT_SYSINFO_EHDR)
     if base is None:
         with open(f"/proc/{process}/comm") as name:
-            raise Unfit(f"{name.read().strip()} is a program of 32 bits, whose clock is another")
+            raise Unfit(f"{name.read().strip()} is a 32-bit program, whose clock cannot be changed")
     return base
 
 

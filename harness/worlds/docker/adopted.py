@@ -94,9 +94,8 @@ class AdoptedCluster(OnEngine):
             if "invalid mount config" not in str(error):
                 raise
             raise SetupError(
-                f"the Docker engine at {self._engine.url} has no socket at {self._socket()} on its machine, "
-                "and containers can only be adopted with one: by it they are started again if the harness "
-                "is killed"
+                f"the Docker engine at {self._engine.url} has no socket at {self._socket()} on its machine. "
+                "Adopting containers needs that socket, to restart them if the harness is killed"
             ) from error
         await on_thread(self._be_alone)
         await self._make_rules([[] for _ in self.nodes])
@@ -175,8 +174,8 @@ class AdoptedCluster(OnEngine):
             ]
             if changed:
                 raise SetupError(
-                    f"{', '.join(changed)} could not be left as found, running: splitbrain clean --machines "
-                    "tries again, and says what is in the way"
+                    f"{', '.join(changed)} could not be restored to its running state: splitbrain clean "
+                    "--machines tries again, and reports the obstacle"
                 )
             self._engine.remove(self._attached[HUB].container)
 
@@ -363,15 +362,14 @@ def _find(engine: Engine, name: str) -> Found:
         raise SetupError(f"the container {called} does not run, it is {state}: {remedy} {called}")
     if container["HostConfig"]["AutoRemove"]:
         raise SetupError(
-            f"the container {called} was made with --rm: once killed it would be gone for good. Make it "
-            "without"
+            f"the container {called} was created with --rm, so a kill would delete it. Create it without --rm"
         )
     mode = container["HostConfig"]["NetworkMode"]
     if mode in ("host", "none") or mode.startswith("container:"):
         whose = {"host": "that of its machine", "none": "none"}.get(mode, "another container's")
         raise SetupError(
-            f"the container {called} has no network of its own (but {whose}), so that its links cannot be "
-            "cut: make it without --network, or with that of a bridge"
+            f"the container {called} has no network of its own (but {whose}), so its links cannot be cut: "
+            "create it without --network, or on a bridge network"
         )
     networks = container["NetworkSettings"]["Networks"].items()
     return Found(

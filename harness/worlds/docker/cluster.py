@@ -352,7 +352,7 @@ class DockerCluster(OnEngine):
             if self._image is not self._own or "No such file" not in str(error):
                 raise
             raise SetupError(
-                f"{error} The image made from this project has its own agent alone: name another, or a "
+                f"{error} The default image contains only this project's agent: name another image, or a "
                 "Dockerfile, with --image"
             ) from error
 

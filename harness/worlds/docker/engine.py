@@ -105,7 +105,7 @@ class Engine:
         if "no space left on device" in why:
             return (
                 f"the disk of the Docker engine at {self.url} is full, and it cannot {what}: docker system "
-                "df tells what fills it"
+                "df shows the usage"
             )
         return f"the Docker engine at {self.url} cannot {what}: {why}"
 
@@ -371,5 +371,5 @@ def _unreachable(url: str, why: str) -> str:
     reasons = re.findall(r"(?:Error\(\d+, '|\[Errno \d+\] )([^')\"]+)", why)
     return (
         f"no Docker engine answers at {url} ({reasons[-1] if reasons else why}): start it (sudo systemctl "
-        "start docker), or say with DOCKER_HOST where it is"
+        "start docker), or set DOCKER_HOST"
     )

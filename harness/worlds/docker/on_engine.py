@@ -77,7 +77,7 @@ class OnEngine(OnDisks):
             await self._request_hub({"op": "boot", "run": self.run_name, "ports": ports})
         except InjectionError as error:
             raise SetupError(
-                f"the Docker engine at {self._engine.url} lets nobody cut its network: {error}. It needs "
+                f"the network of the Docker engine at {self._engine.url} cannot be cut: {error}. It needs "
                 "nftables on bridges: sudo modprobe -a nf_tables nft_meta_bridge"
             ) from error
 

@@ -122,8 +122,8 @@ class _Container:
         state = self._state()
         if self._asked and state["Running"]:
             raise Refused(
-                "the harness had ended it, and somebody else has started it since: whatever does that must "
-                "not watch over it during a run"
+                "the harness had stopped it, and another tool has restarted it: turn that tool off during a "
+                "run"
             )
         if not state["Running"]:
             self._engine.start(self._name)

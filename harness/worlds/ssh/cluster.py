@@ -105,7 +105,7 @@ class Ssh:
     @property
     def _own_clocks(self) -> bool:
         if (said := self.options["clocks"]) not in (None, "hosts"):
-            raise SetupError(f"--clocks={said}: only `hosts` can be said, whose own clocks are set then")
+            raise SetupError(f"--clocks={said}: the only value is `hosts`, which sets the hosts' own clocks")
         return said is not None
 
     def forbidden(self) -> Mapping[str, str]:

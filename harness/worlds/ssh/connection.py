@@ -111,13 +111,13 @@ class Remote:
         except paramiko.BadHostKeyException:
             self._refuse(
                 client,
-                f"{where} has another host key than known_hosts says: if it was installed anew, forget the "
-                f"old one (ssh-keygen -R '{_known_as(host)}')",
+                f"{where} has another host key than known_hosts says: if it was reinstalled, remove the old "
+                f"key (ssh-keygen -R '{_known_as(host)}')",
             )
         except paramiko.AuthenticationException as error:
             self._refuse(
                 client,
-                f"{where} takes none of your keys for the user {host.user} ({error}): ssh-copy-id -p "
+                f"{where} accepts none of your keys for the user {host.user} ({error}): ssh-copy-id -p "
                 f"{host.port} {host.user}@{host.hostname}",
             )
         except paramiko.ChannelException as error:
@@ -127,8 +127,8 @@ class Remote:
             if "not found in known_hosts" in str(error):
                 self._refuse(
                     client,
-                    f"nobody has confirmed the host key of {where} yet: connect once by hand (ssh -p "
-                    f"{host.port} {host.user}@{host.hostname})",
+                    f"the host key of {where} is not confirmed yet: connect once by hand (ssh -p {host.port} "
+                    f"{host.user}@{host.hostname})",
                 )
             client.close()
             raise Lost(f"{where} does not speak SSH as it should: {error}") from error

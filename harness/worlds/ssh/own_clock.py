@@ -26,7 +26,7 @@ def missing() -> str | None:
         return "this is a container, and its clock is that of the machine below it: leave out --clocks"
     rights = next(line for line in Path("/proc/self/status").read_text().splitlines() if "CapEff" in line)
     if not int(rights.split()[1], 16) >> _CAP_SYS_TIME & 1:
-        return "nobody may set this machine's clock: leave out --clocks"
+        return "setting this machine's clock is not permitted: leave out --clocks"
     return None
 
 

@@ -202,7 +202,7 @@ class GossipInvariants:
         elif change != "joined":
             raise self._violated("Sane Changes", f"{change} without having joined", core.name, member.name)
         if change == "failed" and member.name == core.name:
-            raise self._violated("Sane Changes", "believes to have failed itself", core.name, member.name)
+            raise self._violated("Sane Changes", "believes that it has failed itself", core.name, member.name)
         if change == "joined":
             probes = self._probes[core.name]
             probes.last[member.name] = probes.count

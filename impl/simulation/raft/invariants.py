@@ -440,7 +440,7 @@ class RaftInvariants:
         if first <= core.log.base_index:
             raise self._violated(
                 "State Machine Safety",
-                f"{core.id} has a snapshot at {core.log.base_index}, but nobody had committed more than "
+                f"{core.id} has a snapshot at {core.log.base_index}, but no server had committed more than "
                 f"{self.committed_index}",
                 servers=(core.id,),
                 term=core.term,

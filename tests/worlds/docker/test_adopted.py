@@ -459,8 +459,8 @@ def test_containers_that_cannot_be_nodes_are_refused_with_the_remedy(
         "odd-nobody": "there is no container odd-nobody .*: docker ps",
         "odd-ended": "odd-ended does not run, it is exited: docker start odd-ended",
         "odd-paused": "odd-paused does not run, it is paused: docker unpause odd-paused",
-        "odd-gone-once-killed": "made with --rm",
-        "odd-host": "no network of its own .*: make it without --network",
+        "odd-gone-once-killed": "created with --rm",
+        "odd-host": "no network of its own .*: create it without --network",
         "odd-elsewhere": f"{first}, odd-elsewhere have no network in common: docker network connect",
         identity: f"is the container {first}, which is named already",
     }

@@ -72,7 +72,7 @@ def test_what_happens_to_a_packet_is_one_thing_or_nothing() -> None:
     Shape(lost=0.7, twice=0.2, late=0.1)
     wrong: tuple[tuple[dict[str, Any], str], ...] = (
         ({"lost": 1.5}, "lost is a probability, not 1.5"),
-        ({"lost": 0.6, "twice": 0.3, "late": 0.3}, "exclude each other: 1.2 is more than all of it"),
+        ({"lost": 0.6, "twice": 0.3, "late": 0.3}, "exclude each other: their shares add up to 1.2"),
         ({"late": 0.5, "delay_ms_max": -1.0}, "delay_ms_max is how much later, not -1"),
         ({"latency_ms": -1.0}, "latency_ms is how much later, not -1"),
         ({"rate_kbit": -1.0}, "rate_kbit is how much passes in a second, not -1"),

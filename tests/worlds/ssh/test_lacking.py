@@ -79,9 +79,9 @@ def test_each_thing_is_told_with_the_remedy(lab: Lab, refusal: Callable[..., str
 
     where = f"{lab.address('web1')}:22"
     assert said("User", "root\n  Port 23").startswith("n1 (web1): no SSH server answers at")
-    assert f"nobody has confirmed the host key of {where}" in said("UserKnownHostsFile", none)
+    assert f"the host key of {where} is not confirmed" in said("UserKnownHostsFile", none)
     assert f"ssh-keygen -R '{lab.address('web1')}'" in said("UserKnownHostsFile", others)
-    assert f"{where} takes none of your keys for the user root" in (refused := said("IdentityFile", key))
+    assert f"{where} accepts none of your keys for the user root" in (refused := said("IdentityFile", key))
     assert "ssh-copy-id -p 22 root@" in refused
     assert f"the user {STRANGER} may not become root without a password" in said("User", STRANGER)
 
