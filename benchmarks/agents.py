@@ -101,13 +101,17 @@ def measure(kind: str, agents: int, seconds: float) -> Iterator[tuple[str, str]]
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="splitbrain-benchmark-")))
         began = time.monotonic()
         processes: dict[str, subprocess.Popen[bytes]] = {}
-        for address in addresses:
+
+        def start(address: str) -> None:
             home = directory / address
             home.mkdir()
             log = stack.enter_context((home / "log").open("wb"))
             process = subprocess.Popen(command(address, addresses, home), stdout=log, stderr=log)
             stack.callback(end, process)
             processes[address] = process
+
+        for address in addresses:
+            start(address)
         yield "all know all after", f"{converge(addresses, known, agents) - began:.1f} s"
 
         time.sleep(seconds / 3)  # what joining has left to say
@@ -125,6 +129,13 @@ def measure(kind: str, agents: int, seconds: float) -> Iterator[tuple[str, str]]
         end(processes[killed])
         yield "all miss a dead one after", f"{converge(addresses, known, agents - 1) - began:.1f} s"
 
+        began = time.monotonic()
+        start(f"{net}.{agents + 1}")
+        yield (
+            "the first three see a new one after",
+            f"{converge(addresses[:SERVERS], known, agents) - began:.2f} s",
+        )
+
 
 def converge(addresses: list[str], known: Known, members: int) -> float:
     """When the last agent came to know exactly so many members."""
@@ -134,7 +145,7 @@ def converge(addresses: list[str], known: Known, members: int) -> float:
         waiting = [address for address in waiting if known(address) != members]
         if time.monotonic() > deadline:
             raise SystemExit(f"{len(waiting)} agents do not know {members} members, first {waiting[0]}")
-        time.sleep(0.05)
+        time.sleep(0.01 if len(addresses) <= SERVERS else 0.05)
     return time.monotonic()
 
 
@@ -184,7 +195,7 @@ def main() -> None:
     for kind in kinds:
         print(f"{kind}, {options.agents} agents", flush=True)
         for what, figure in measure(kind, options.agents, options.seconds):
-            print(f"    {what:<34}{figure}", flush=True)
+            print(f"    {what:<37}{figure}", flush=True)
 
 
 if __name__ == "__main__":
