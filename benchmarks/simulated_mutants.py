@@ -29,7 +29,7 @@ run is about fifteen seconds of a workload under faults. Either a core invariant
 the bug. Bugs without a number are additions to the numbered list.
 
 - *Seeds* is the number of seeds tried, starting at 0, until one found the bug. *Time* is processor time.
-- *Shrunk to* is the result of `splitbrain shrink` within {runs} runs. Bugs 4, 15 and 16 were shrunk for
+- *Shrunk to* is the result of `splitbrain shrink` in at most {runs} runs. Bugs 4, 15 and 16 were shrunk for
   longer; their scenarios are in `tests/mutants/found/`.
 
 Written by `python -m benchmarks.simulated_mutants`.

@@ -11,6 +11,7 @@ from splitbrain.impl.gossip import Gossip
 from splitbrain.impl.gossip.coordinates import Tuning, Vivaldi
 from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.server.requests import DEFAULT, Options, Reply, Request, RequestFailed
+from splitbrain.impl.server.servers import ServerList
 
 
 class SendsAgainAcross(Agent):
@@ -44,6 +45,26 @@ class AsksItself(Agent):
     async def start(self) -> None:
         await super().start()
         self._router.datacenters = lambda: [self.config.datacenter]  # type: ignore[method-assign]
+
+
+class KeepsTheDeadInFront(Agent):
+    """All requests for another datacenter go to the server that was asked first, even after it has died."""
+
+    async def start(self) -> None:
+        await super().start()
+        if self.wan is None:
+            return
+        alive = self.wan.servers
+        pinned: dict[str, ServerList] = {}
+
+        def servers(datacenter: str) -> ServerList | None:
+            there = alive(datacenter)
+            if datacenter not in pinned and there is not None and (first := there.front()) is not None:
+                pinned[datacenter] = ServerList(self._ports.random)
+                pinned[datacenter].update([first])
+            return pinned.get(datacenter, there)
+
+        self.wan.servers = servers  # type: ignore[method-assign]
 
 
 class OvershootsItsPlace(Gossip):

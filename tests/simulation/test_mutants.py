@@ -59,6 +59,13 @@ def test_the_same_hunt_finds_nothing_in_the_agent_itself(mutant: Mutant) -> None
         assert run_seed(plan, mutant.workload, seed).failure is None
 
 
+def test_every_bug_of_the_catalogue_exists_and_has_its_row() -> None:
+    """The catalogue named a bug that was never written. Only the nightly hunt would have failed."""
+    page = (Path(__file__).parents[2] / "docs" / "mutants.md").read_text()
+    rows = {one.name: f"| {one.bug} | {one.workload}, {one.nemesis} |" for one in MUTANTS}
+    assert [name for name, row in rows.items() if row not in page] == []
+
+
 def kept(name: str) -> Scenario:
     return read(FOUND / f"{name}.json")
 
