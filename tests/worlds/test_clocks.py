@@ -78,6 +78,42 @@ def test_a_script_that_runs_already_has_it_too_also_after_a_pause(tmp_path: Path
     on_cluster(tmp_path, body)
 
 
+WAITS = """
+import ctypes, errno, struct, sys, threading, time
+libc, semaphore = ctypes.CDLL(None, use_errno=True), ctypes.create_string_buffer(32)
+libc.sem_init(semaphore, 0, 0)
+def wait(seconds):
+    until = time.time_ns() + int(seconds * 1e9)
+    print("waits", flush=True)
+    libc.sem_timedwait(semaphore, struct.pack("qq", *divmod(until, 10**9)))
+    print(seconds, errno.errorcode[ctypes.get_errno()], time.time_ns() >= until, flush=True)
+def all_waits():
+    for seconds in (1800, 0.01, 0.3):
+        wait(seconds)
+threading.Thread(target=all_waits).start() if sys.argv[1] == "thread" else all_waits()
+"""
+
+
+@pytest.mark.parametrize("who", ["process", "thread"])
+def test_a_wait_until_a_time_of_day_ends_by_the_nodes_clock(who: str, tmp_path: Path) -> None:
+    """The first wait begins before the jump, and the others after it."""
+
+    async def body(cluster: NetnsCluster) -> None:
+        async def said(count: int) -> list[str]:
+            deadline = time.monotonic() + SECONDS
+            while (text := cluster.log("n1").read_text()).count("\n") < count:
+                assert time.monotonic() < deadline, text
+                await asyncio.sleep(0.01)
+            return text.splitlines()
+
+        await cluster.start("n1", [sys.executable, "-c", WAITS, who], {})
+        await said(1)
+        await cluster.set_clock("n1", Skew(3600.0))
+        assert (await said(6))[1::2] == [f"{seconds} ETIMEDOUT True" for seconds in (1800, 0.01, 0.3)]
+
+    on_cluster(tmp_path, body)
+
+
 def _hours_off(log: Path) -> int | None:
     """Of the time in the last whole line."""
     lines = log.read_text().splitlines(keepends=True)

@@ -12,11 +12,14 @@ another program stands still before the first instruction of it, and gets ours (
 several threads are not followed, as that would slow them down: programs that they begin are found within a
 tenth of a second.
 
+The kernel ends a wait until a time of day by the machine's clock. While the node's clock is ahead, the init
+ends the waits of condition variables and semaphores itself, within a tenth of a second (`waits`).
+
 Some things do not change:
 
 - the monotonic clock, and timers that go by it, as nearly all do. The kernel would not believe another one.
-- timers that a program sets by the wall clock (`CLOCK_REALTIME`, with an absolute time): they end by the
-  machine's clock, and so too late or at once.
+- those waits while the clock is behind, and other timers that a program sets by the wall clock
+  (`CLOCK_REALTIME`, with an absolute time): they end by the machine's clock, and so too late or at once.
 - the times of files, and whatever else the kernel writes down itself
 - a program that asks the kernel itself, past these functions
 """

@@ -5,14 +5,15 @@ from __future__ import annotations
 import os
 import signal
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from splitbrain.harness.worlds.clocks import ptrace, vdso
+from splitbrain.harness.worlds.clocks import ptrace, vdso, waits
 from splitbrain.harness.worlds.skew import RIGHT, Skew
 
 TURN_SECONDS = 0.1
-"""How often the clock looks for processes that are new."""
+"""How often the clock looks for processes that are new, and for waits that are over."""
 SIGNALS_MAX = 100
 """After so many a process is followed no more: each costs it some 50 us."""
 
@@ -56,7 +57,7 @@ class Clock:
             self._set_right()
 
     def turn(self) -> None:
-        """Find who is new, or has become another program without being followed."""
+        """Find who is new, or has become another program without being followed. End waits that are over."""
         if self.is_off:
             there = _processes()
             for process in there - self._followed.keys():
@@ -64,21 +65,37 @@ class Clock:
                     if process not in self._known or not vdso.is_off(process):
                         self._set_off(process)
             self._known = there
+            self._end_waits()
+
+    def _end_waits(self) -> None:
+        true_ns = time.time_ns()
+        now_ns = true_ns + self._skew.off_ns(true_ns - self._since_ns)
+        if now_ns <= true_ns:  # the kernel has ended them
+            return
+        for process in self._known:
+            with suppress(OSError):  # it has ended, or `ask` will tell why not
+                for thread in waits.overdue(process, now_ns):
+                    with self._unfollowed(process):
+                        waits.end(thread, now_ns)
 
     def ask(self, process: int) -> tuple[int, int] | None:
         """What time it is for the process, and what in truth, in nanoseconds.
 
         None if it has ended, or is paused.
         """
+        with suppress(ProcessLookupError), self._unfollowed(process):
+            return vdso.ask(process)
+        return None
+
+    @contextmanager
+    def _unfollowed(self, process: int) -> Iterator[None]:
+        """Only a process that is not followed can be held."""
         signals = self._followed.get(process)
         if signals is not None:
             self._let_go(process)
-        with suppress(ProcessLookupError):
-            told = vdso.ask(process)
-            if signals is not None:
-                self._follow(process, signals)
-            return told
-        return None
+        yield
+        if signals is not None:
+            self._follow(process, signals)
 
     def _set_off(self, process: int) -> None:
         vdso.set_off(process, self._skew, self._since_ns)
