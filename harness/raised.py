@@ -6,23 +6,35 @@ import os
 import sysconfig
 import traceback
 
+from splitbrain.harness.worlds import ClientError
+
+_OURS = os.path.dirname(os.path.dirname(__file__)) + os.sep
 _LIBRARY = sysconfig.get_path("stdlib") + os.sep
 
 
 def raised(error: BaseException) -> str:
     """`ValueError: why (/the/file.py:7)`: the innermost line that is not of Python's own library.
 
-    Of a file that is no Python, that file's line.
+    Of what an installed package raised, the user's line that called it. Of a file that is no Python, that
+    file's line.
     """
+    if isinstance(error, ClientError):  # the clients' process has said what and where
+        return str(error)
     what, where = str(error), ""
     if isinstance(error, SyntaxError) and error.filename is not None:
         what, where = error.msg, f"{error.filename}:{error.lineno}"
     else:
-        for frame in traceback.extract_tb(error.__traceback__):
-            if not _is_of_python(frame.filename):
-                where = f"{frame.filename}:{frame.lineno}"
+        frames = traceback.extract_tb(error.__traceback__)
+        places = [f"{one.filename}:{one.lineno}" for one in frames if not _is_of_python(one.filename)]
+        if places and _is_installed(places[-1]):
+            places += [one for one in places if not _is_installed(one) and not one.startswith(_OURS)]
+        where = places[-1] if places else ""
     return f"{type(error).__name__}: {what}" + (f" ({where})" if where else "")
 
 
 def _is_of_python(path: str) -> bool:
     return path.startswith("<frozen ") or (path.startswith(_LIBRARY) and "site-packages" not in path)
+
+
+def _is_installed(path: str) -> bool:
+    return "site-packages" in path or "dist-packages" in path

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.raised import raised
+from splitbrain.harness.worlds import ClientError
 
 
 def of(call: Callable[[], object]) -> str:
@@ -41,3 +42,17 @@ def test_the_place_of_a_syntax_error_is_where_it_is_written(
 
 def test_what_was_never_raised_has_no_place() -> None:
     assert raised(ValueError("why")) == "ValueError: why"
+
+
+def test_of_what_an_installed_package_raised_the_place_is_the_line_that_called_it() -> None:
+    def call() -> None:
+        pytest.ExceptionInfo.for_later().match("")
+
+    assert of(call).endswith(f"({__file__}:{call.__code__.co_firstlineno + 1})")
+
+
+def test_what_the_clients_process_has_told_gets_no_second_place() -> None:
+    def call() -> None:
+        raise ClientError("KeyError: 'value' (mine.py:7)")
+
+    assert of(call) == "KeyError: 'value' (mine.py:7)"
