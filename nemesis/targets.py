@@ -17,6 +17,7 @@ from typing import Any
 
 from splitbrain.harness.systems import Options, System, who_leads
 from splitbrain.harness.test import Environment
+from splitbrain.harness.worlds import InjectionError
 from splitbrain.nemesis.grudges import majority
 from splitbrain.nemesis.schedule import LEADER, NEXT_LEADER
 
@@ -80,8 +81,13 @@ async def _present_leader(environment: Environment) -> tuple[str, dict[str, Any]
         async with asyncio.timeout(_LEADER_PATIENCE if named else 0):
             while True:
                 node = await _who_leads(environment)
-                if node is not None:
+                if node in cluster.nodes:
                     return node, {}
+                if node is not None:
+                    nodes = ", ".join(cluster.nodes)
+                    raise InjectionError(
+                        f"the system's `leader` returned {node!r}, not None or one of {nodes}"
+                    )
                 await asyncio.sleep(_LEADER_POLL)
     except TimeoutError:
         pass

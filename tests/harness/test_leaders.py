@@ -106,3 +106,14 @@ def test_an_adapter_that_raises_where_it_is_asked_is_not_hidden(bench: Bench) ->
     result, _ = bench.drive()
     assert [problem.kind for problem in result.problems] == ["harness"]
     assert "asking who leads: KeyError" in result.problems[0].message
+
+
+def test_an_adapter_that_names_the_leader_by_its_address_is_told_so(bench: Bench) -> None:
+    class Addresses(Memory):
+        async def leader(self, cluster: Cluster, options: Options) -> str | None:
+            return "198.18.0.1"
+
+    bench.change(system=Addresses())
+    bench.damage("partition", generator=HALF_SECOND)
+    result, _ = bench.drive()
+    assert "`leader` returned '198.18.0.1', not None or one of n1, n2" in result.problems[0].message
