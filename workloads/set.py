@@ -8,7 +8,7 @@ reads once more, for what is missing then is lost.
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from splitbrain.checkers.availability import Availability
@@ -21,7 +21,7 @@ from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.interpreter import Client
 from splitbrain.harness.systems.clients import KV
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Follower, Test, Workload
-from splitbrain.harness.worlds import Cluster
+from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._settled import once_settled
 
 PREFIX = "set/"
@@ -78,7 +78,11 @@ class SetClient:
                 await self._kv.write(f"{PREFIX}{operation.value}", operation.value)
                 return operation.value
             case "read":
-                return sorted((await self._kv.scan(PREFIX)).values())
+                found = await self._kv.scan(PREFIX)
+                if not isinstance(found, Mapping):
+                    kind = type(found).__name__
+                    raise SetupError(f"the client's `scan` returned a {kind}, not a dict of keys and values")
+                return sorted(found.values())
             case _:
                 raise ValueError(f"no such operation on a set: {operation.f}")
 

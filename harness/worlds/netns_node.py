@@ -269,9 +269,11 @@ class _Node:
     def _left(self) -> list[str]:
         """The names of processes that nobody spawned by a request: what somebody put into the background."""
         spawned = {str(pid) for pid in self._ids}
-        return sorted(
-            {name.partition(" ")[2] for pid, name, state in _threads() if pid not in spawned and state != "Z"}
-        )
+        names: dict[str, str] = {}
+        for pid, thread, state in _threads():
+            if pid not in spawned and state != "Z":
+                names.setdefault(pid, thread.partition(" ")[2])  # later threads may have names of their own
+        return sorted(set(names.values()))
 
     def _signal_all(self, signum: signal.Signals) -> None:
         if os.getpid() != 1:

@@ -186,6 +186,11 @@ def test_the_adapter_is_right(tmp_path: Path) -> None:
             id="a client that blocks",
         ),
         pytest.param(
+            "json.loads(answer)", "list(json.loads(answer) or ())",
+            r"the client's `scan` returned a list, not a dict of keys and values",
+            id="a scan without keys",
+        ),
+        pytest.param(
             "json.loads(answer)", "json.loads(answer)['value']",
             r"a client of n1 failed at `read`: KeyError: 'value' \(.*mine.py:\d+\)\. A client raises Refused",
             id="an exception that says no outcome",
@@ -203,3 +208,24 @@ def test_a_mistake_is_told_in_a_sentence(right: str, wrong: str, told: str, tmp_
     said = run(tmp_path, ADAPTER.replace(right, wrong, 1))
     assert re.search(told, said), said
     assert "Traceback" not in said
+
+
+DAEMON = """
+import os, threading
+from pathlib import Path
+ready, tell = os.pipe()
+if os.fork():
+    os.read(ready, 1)
+    os._exit(0)
+Path("/proc/self/comm").write_text("daemon")
+def work():
+    Path("/proc/thread-self/comm").write_text("worker")
+    os.write(tell, b"!")
+    threading.Event().wait()
+threading.Thread(target=work).start()
+"""
+
+
+def test_a_program_that_goes_into_the_background_is_named_without_its_threads(tmp_path: Path) -> None:
+    said = run(tmp_path, ADAPTER.replace('sys.executable, "store.py"', f'sys.executable, "-c", {DAEMON!r}'))
+    assert "and left daemon running in the background" in said, said
