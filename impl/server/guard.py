@@ -221,6 +221,8 @@ class Guard:
 
     async def seen(self, query: Query[Result], options: Options, store: Store) -> Seen:
         """The query, as far as its answer may be seen. Raises RequestFailed."""
+        if isinstance(query, ResolveToken) and query.datacenter != self._config.datacenter:
+            query = msgspec.structs.replace(query, global_only=True)
         if type(query) in self._open_to_all:
             return Seen(query, lambda: self._case(NOBODY, store))
         resolver = await self._resolver(_token_for(query, store) or options.token)

@@ -15,7 +15,9 @@ import dns.message
 import pytest
 
 from splitbrain.impl.dns.answers import respond
-from splitbrain.impl.features.acl.orders import DeleteToken
+from splitbrain.impl.features.acl.changes import Link
+from splitbrain.impl.features.acl.orders import DeleteToken, SetToken
+from splitbrain.impl.features.acl.rows import MANAGEMENT_ID, Token
 from splitbrain.impl.features.catalog import Node as CatalogNode
 from splitbrain.impl.features.catalog import Register, Service
 from splitbrain.impl.features.cluster import Name
@@ -27,7 +29,7 @@ from splitbrain.impl.server.requests import Code, Options, Reply, RequestFailed
 from splitbrain.impl.server.routing import _Silent
 from tests.http.conftest import Api
 from tests.server.conftest import QUICK_GOSSIP, Cluster, Node, QuickRaft, Switch, eventually
-from tests.server.test_acl import ACCESSOR, DENY, ROOT, SECRET, ask, make_token, ready
+from tests.server.test_acl import ACCESSOR, DENY, ROOT, SECRET, ask, make_token, ready, refused
 
 pytestmark = pytest.mark.anyio
 
@@ -325,3 +327,14 @@ async def test_a_query_that_waits_far_from_its_token_ends_with_it(datacenters: C
         await ask(there, Set("a", b"a secret of later"))
         with pytest.raises(RequestFailed, match="ACL not found"):
             await waiting
+
+
+async def test_a_local_token_is_valid_in_its_own_datacenter_only(datacenters: Callable[..., Any]) -> None:
+    async with datacenters((1, 0), (1, 0), acl=DENY, primary_datacenter="dc1") as (dc1, dc2):
+        await introduce(dc1, dc2)
+        await ready(dc1, eventually)
+        await ready(dc2, eventually)
+        local = SetToken(Token(ACCESSOR, SECRET, local=True), (Link(MANAGEMENT_ID),), is_new=True)
+        await ask(dc1["s1"], local)
+        assert await ask(dc1["s1"], Set("a", b"here"), SECRET)
+        assert await refused(dc2["s1"], Set("a", b"there"), SECRET) == "ACL not found"

@@ -42,11 +42,16 @@ class ResolveToken(Query[Identity | None], frozen=True, tag="ACL.TokenResolve"):
 
     secret: str
     datacenter: str
+    global_only: bool = False
+    """Ignore local tokens. The answering server sets it for every datacenter but its own."""
 
     def __repr__(self) -> str:
         return f"ResolveToken({self.datacenter!r})"
 
     def answer(self, store: Store) -> tuple[int, Identity | None]:
+        token = token_of(store, self.secret)
+        if self.global_only and token is not None and token.local:
+            return store[TOKENS].index, None
         return store[TOKENS].index, identify(store, self.secret, self.datacenter)
 
 
