@@ -31,7 +31,8 @@ from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import txn
 from splitbrain.impl.features.acl import permissions, visibility
 from splitbrain.impl.features.acl.changes import Link, PutFirstToken, PutPolicy, PutToken, RemoveTokens
-from splitbrain.impl.features.acl.queries import Identity, ResolveToken, identify, is_bootstrapped
+from splitbrain.impl.features.acl.orders import ORDERS, SetToken
+from splitbrain.impl.features.acl.queries import QUERIES, Identity, ResolveToken, identify, is_bootstrapped
 from splitbrain.impl.features.acl.rows import (
     ANONYMOUS_SECRET,
     MANAGEMENT_ID,
@@ -60,6 +61,8 @@ KNOWN_MAX = 10 * 1024
 NOT_FOUND = "ACL not found"
 NOT_BOOTSTRAPPED = "ACL system must be bootstrapped before making any requests that require authorization"
 NOBODY = Authority((), False, "")
+
+FOR_PRIMARY = frozenset((*QUERIES, *ORDERS))
 
 ROOTS = ("allow", "deny", "manage")
 """No token is called so: they once were policies."""
@@ -207,6 +210,20 @@ class Guard:
         return identity
 
     # --- What a server answers
+
+    def routed(self, request: Request[Any], options: Options) -> Options:
+        """A secondary datacenter passes requests about tokens, policies and roles to the primary.
+
+        Raises RequestFailed.
+        """
+        primary, own = self._config.primary_datacenter, self._config.datacenter
+        if primary in ("", own) or options.datacenter not in ("", own) or type(request) not in FOR_PRIMARY:
+            return options
+        if options.crossed:  # two datacenters that name each other would pass it back and forth
+            raise RequestFailed(f"{own} keeps no tokens: ask the primary datacenter, {primary}")
+        if isinstance(request, SetToken) and request.token.local:  # it would be local to the primary
+            raise RequestFailed("Local tokens are disabled")
+        return msgspec.structs.replace(options, datacenter=primary)
 
     def _case(self, authority: Authority, store: Store) -> Case:
         return Case(authority, store, self._ports.clock.wall_ns(), self._acl.enable_key_list_policy)

@@ -148,6 +148,8 @@ class Router:
     async def request(self, request: Request[Result], options: Options = DEFAULT) -> Reply[Result]:
         """Get an answer. Raises RequestFailed with Consul's text."""
         self.requests += 1
+        if self.guard is not None and self._config.server:
+            options = self.guard.routed(request, options)
         reply = await self._hold(request, options)
         max_stale_ns = options.max_stale_ns
         if max_stale_ns and reply.last_contact_ms * 1_000_000 > max_stale_ns:

@@ -17,6 +17,7 @@ import pytest
 from splitbrain.impl.dns.answers import respond
 from splitbrain.impl.features.acl.changes import Link
 from splitbrain.impl.features.acl.orders import DeleteToken, SetToken
+from splitbrain.impl.features.acl.queries import ReadOwnToken
 from splitbrain.impl.features.acl.rows import MANAGEMENT_ID, Token
 from splitbrain.impl.features.catalog import Node as CatalogNode
 from splitbrain.impl.features.catalog import Register, Service
@@ -338,3 +339,21 @@ async def test_a_local_token_is_valid_in_its_own_datacenter_only(datacenters: Ca
         await ask(dc1["s1"], local)
         assert await ask(dc1["s1"], Set("a", b"here"), SECRET)
         assert await refused(dc2["s1"], Set("a", b"there"), SECRET) == "ACL not found"
+
+
+async def test_tokens_are_managed_through_a_secondary_datacenter(datacenters: Callable[..., Any]) -> None:
+    async with datacenters((1, 0), (1, 1), acl=DENY, primary_datacenter="dc1") as (dc1, dc2):
+        await introduce(dc1, dc2)
+        await ready(dc1, eventually)
+        await ready(dc2, eventually)
+        primary, client = dc1["s1"], dc2["c1"]
+        await make_token(client, 'key "a" { policy = "write" }')
+        assert await ask(primary, Set("a", b"2"), SECRET)
+        assert (await ask(client, ReadOwnToken(SECRET), SECRET)).token.accessor == ACCESSOR
+        assert "acl:write" in await refused(client, DeleteToken(ACCESSOR), SECRET)
+        assert await ask(client, DeleteToken(ACCESSOR))
+        assert await refused(primary, Set("a", b"3"), SECRET) == "ACL not found"
+        with pytest.raises(RequestFailed, match="Local tokens are disabled"):
+            await ask(client, SetToken(Token(ACCESSOR, SECRET, local=True), is_new=True))
+        with pytest.raises(RequestFailed, match="ask the primary datacenter, dc1"):
+            await ask(primary, DeleteToken(ACCESSOR), datacenter="dc2")
