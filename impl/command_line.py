@@ -381,7 +381,7 @@ def _agent_config(settings: Settings, *, dev: bool) -> tuple[AgentConfig, set[st
         encrypt_verify_outgoing=read.switch("encrypt_verify_outgoing", True),
         disable_keyring_file=read.switch("disable_keyring_file"),
         tls=_tls(read),
-        https_port=read.port("ports.https", -1),
+        https_port=read.port("ports.https", -1) or -1,
         connect=read.switch("connect.enabled"),
         connect_cluster_id=str(read.take("connect.ca_config", {}).get("cluster_id", "")),
         disable_coordinates=read.switch("disable_coordinates"),
@@ -498,7 +498,7 @@ def _http(read: _Reader, clients: tuple[str, ...]) -> HttpConfig:
         raise BrokenConfig("max_query_time: no server waits longer than 10m")
     return HttpConfig(
         addresses=read.own_addresses("addresses.http", clients),
-        port=read.port("ports.http", 8500),
+        port=read.port("ports.http", 8500) or -1,  # 0 means "off" in Consul, not "any free port"
         https_addresses=read.own_addresses("addresses.https", clients),
         socket_owner=(_id(read, "unix_sockets.user"), _id(read, "unix_sockets.group")),
         socket_mode=int(modes, 8) if modes else None,
@@ -536,7 +536,7 @@ def _dns(read: _Reader, clients: tuple[str, ...]) -> DnsConfig:
         raise BrokenConfig("addresses.dns: DNS cannot be on a unix socket")
     return DnsConfig(
         addresses=listening,
-        port=read.port("ports.dns", 0) or None,
+        port=None if read.take("ports.dns", None) is None else read.port("ports.dns", -1) or -1,
         domain=_domain(read, "domain", DnsConfig.domain),
         alt_domain=_domain(read, "alt_domain", ""),
         node_ttl=read.duration("dns_config.node_ttl", 0) // SECOND_NS,

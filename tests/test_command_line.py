@@ -295,3 +295,9 @@ def test_help_and_version_are_no_errors(arguments: list[str]) -> None:
     finished = run(*arguments)
     assert finished.returncode == 0
     assert "proconsul" in finished.stdout
+
+
+def test_port_zero_closes_a_client_port() -> None:
+    config = configured("-dev", "-hcl=ports { http = 0, https = 0, dns = 0 }")
+    assert (config.http.port, config.https_port, config.dns.port) == (-1, -1, -1)
+    assert configured("-dev").dns.port is None
