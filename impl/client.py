@@ -47,7 +47,7 @@ HTTP_FLAGS = (*CLIENT_FLAGS, *SERVER_FLAGS)
 PATIENCE_SECONDS = 60.0
 """How long an agent may take to answer. One that is paused answers never."""
 
-TRUE = ("1", "t", "true")
+TRUE, FALSE = ("1", "t", "true"), ("0", "f", "false")
 
 
 class Silent(Refused):
@@ -232,12 +232,15 @@ def _tls(ca_file: str, ca_path: str, certificate: str, key: str) -> ssl.SSLConte
         raise Refused("-client-cert and -client-key: one is of no use without the other")
     try:
         context = ssl.create_default_context(cafile=ca_file or None, capath=ca_path or None)
+        if ca_path and not ca_file:  # OpenSSL finds only files that are named by their hash
+            for path in filter(Path.is_file, Path(ca_path).rglob("*")):
+                context.load_verify_locations(path)
         if certificate:
             context.load_cert_chain(certificate, key)
     except OSError as error:  # ssl.SSLError is one
         files = ", ".join(name for name in (ca_file, ca_path, certificate, key) if name)
         raise Refused(f"{files}: {error.strerror or error}") from error
-    if os.environ.get("CONSUL_HTTP_SSL_VERIFY", "1").lower() not in TRUE:
+    if os.environ.get("CONSUL_HTTP_SSL_VERIFY", "").lower() in FALSE:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     return context
