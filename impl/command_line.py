@@ -356,6 +356,7 @@ def _agent_config(settings: Settings, *, dev: bool) -> tuple[AgentConfig, set[st
         rpc_hold_timeout_ns=read.duration("performance.rpc_hold_timeout", AgentConfig.rpc_hold_timeout_ns),
         node_meta=read.named("node_meta"),
         enable_script_checks=scripts,
+        enable_local_script_checks=read.switch("enable_local_script_checks", scripts),
         session_ttl_ns_min=read.duration("session_ttl_min", AgentConfig.session_ttl_ns_min),
         kv_max_value_size=read.size("limits.kv_max_value_size", AgentConfig.kv_max_value_size),
         txn_max_req_len=read.size("limits.txn_max_req_len", AgentConfig.txn_max_req_len),
@@ -393,12 +394,11 @@ def _agent_config(settings: Settings, *, dev: bool) -> tuple[AgentConfig, set[st
         dev=dev,
     )
     defined = read.objects("services"), read.objects("checks")
-    scripts = read.switch("enable_local_script_checks", scripts)
     if any(defined):
         from splitbrain.impl.features.services import define
 
         try:
-            services, checks = define(config, *defined, scripts=scripts)
+            services, checks = define(config, *defined, scripts=config.enable_local_script_checks)
         except ValueError as error:
             raise BrokenConfig(str(error)) from None
         config = replace(config, services=services, checks=checks)

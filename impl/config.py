@@ -185,6 +185,8 @@ class AgentConfig:
     watches: tuple[Watch, ...] = ()
     enable_script_checks: bool = False
     """Of those that are registered over HTTP."""
+    enable_local_script_checks: bool = False
+    """Of those in configuration files."""
     session_ttl_ns_min: int = 10 * SECOND_NS
     kv_max_value_size: int = 512 * 1024
     txn_max_req_len: int = 512 * 1024

@@ -280,11 +280,15 @@ class Local:
         if task is not None:
             task.cancel()
         work = {"ttl": self._await_sign, "maintenance": None}.get(probe.type, self._ask_again_and_again)
-        if probe.script and not self._config.enable_script_checks:  # they were allowed when it was registered
+        if probe.script and not self._may_run(probe):  # it was allowed when it was registered
             self._note(probe.id, catalog.CRITICAL, "scripts are not allowed any more (enable_script_checks)")
             return
         if work is not None:
             self._tasks[probe.id] = asyncio.get_running_loop().create_task(work(probe))
+
+    def _may_run(self, probe: Probe) -> bool:
+        config = self._config
+        return config.enable_script_checks or (config.enable_local_script_checks and probe in config.checks)
 
     async def _await_sign(self, probe: Probe) -> None:
         await self._ports.clock.sleep(probe.ttl_ns)

@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from splitbrain.impl.command_line import load
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import services
 from splitbrain.impl.features.catalog import Deregister, OnNode, Register, Service
@@ -479,3 +480,21 @@ async def test_a_node_whose_name_is_still_taken_is_told_again(
         await c["c1"].start()
         await put(c["c1"].agent, "service/register", {"Name": "web"})
         await eventually(lambda: found(c["s1"].agent, ["c1"]), "it has its name again")
+
+
+async def test_local_script_checks_run_those_of_files_and_no_others(tmp_path: Path, eventually: Any) -> None:
+    check = 'check { name = "file", args = ["true"], interval = "1s" }'
+    config, _ = load(["-dev", "-enable-local-script-checks", f"-hcl={check}"], {})
+
+    async def catalog(request: Any, options: Options) -> Reply[Any]:
+        return Reply(None)
+
+    disk = SystemDisk(tmp_path)
+    own = local.Local(config, system_ports(disk), catalog, list, AgentTokens(config.acl, disk))
+    try:
+        await eventually(lambda: own.checks["file"].status == "passing", "the script has run")
+        await own.add_check(Probe("file", "file", script=("false",), interval_ns=1))
+        assert "not allowed" in own.checks["file"].output
+    finally:
+        own.close()
+        disk.close()
