@@ -398,10 +398,9 @@ def _agent_config(settings: Settings, *, dev: bool) -> tuple[AgentConfig, set[st
         from splitbrain.impl.features.services import define
 
         try:
-            services, checks = define(config, *defined, scripts=config.enable_local_script_checks)
+            config = define(config, *defined)
         except ValueError as error:
             raise BrokenConfig(str(error)) from None
-        config = replace(config, services=services, checks=checks)
     return config, read.asked
 
 

@@ -182,6 +182,8 @@ class AgentConfig:
     services: tuple[Service, ...] = ()
     """Those of the configuration files, which need not be registered, and their checks."""
     checks: tuple[Probe, ...] = ()
+    definition_tokens: dict[str, str] = field(default_factory=dict, repr=False)
+    """The `token` of each of these services and checks, by `local.key_of`."""
     watches: tuple[Watch, ...] = ()
     enable_script_checks: bool = False
     """Of those that are registered over HTTP."""
@@ -237,7 +239,16 @@ class AgentConfig:
         return taken, [name.replace("_ns", "") for name in waiting]  # as Consul's keys are called
 
 
-RELOADED = ("services", "checks", "node_meta", "log_level", "tls", "rate_limits", "watches")
+RELOADED = (
+    "services",
+    "checks",
+    "definition_tokens",
+    "node_meta",
+    "log_level",
+    "tls",
+    "rate_limits",
+    "watches",
+)
 """These need no restart, nor do the agent's tokens. (Consul: agent.go, reloadConfigInternal.)"""
 
 

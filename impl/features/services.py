@@ -14,6 +14,7 @@ import asyncio
 import contextlib
 import ipaddress
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 import msgspec
@@ -84,6 +85,7 @@ class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
     grpc_use_tls: bool = False
     h2ping_use_tls: bool = False
     disable_redirects: bool = False
+    token: str = ""
     namespace: str = ""
     partition: str = ""
 
@@ -238,18 +240,20 @@ def _duration_ns(given: Duration) -> int:
         raise HttpError(400, f"Request decode failed: invalid duration: {error}") from None
 
 
-def define(
-    config: AgentConfig, services: Sequence[Any], checks: Sequence[Any], *, scripts: bool
-) -> tuple[tuple[Service, ...], tuple[Probe, ...]]:
-    """What configuration files define. Raises ValueError, which says what is wrong with which of them."""
+def define(config: AgentConfig, services: Sequence[Any], checks: Sequence[Any]) -> AgentConfig:
+    """Add what configuration files define. Raises ValueError, which says what is wrong with which of them."""
+    scripts = config.enable_local_script_checks
     made: dict[str, Service] = {}
     probes: list[Probe] = []
+    tokens: dict[str, str] = {}
     for number, given in enumerate(services, 1):
         with _naming("services", number, given):
             one = body.convert(given, GivenService)
             service = one.service(config.node_name)
             made[service.id] = service
-            probes += one.probes(scripts=scripts)
+            own = one.probes(scripts=scripts)
+            probes += own
+            tokens |= dict.fromkeys(map(local.key_of, (service, *own)), one.token)
     for number, given in enumerate(checks, 1):
         with _naming("checks", number, given):
             check = body.convert(given, GivenCheck)
@@ -258,7 +262,8 @@ def define(
             if check.service_id and check.service_id not in made:
                 raise ValueError(f'ServiceID "{check.service_id}" is defined nowhere')
             probes.append(check.probe(check.name, check.name, check.service_id, scripts=scripts))
-    return tuple(made.values()), tuple(probes)
+            tokens[local.key_of(probes[-1])] = check.token
+    return replace(config, services=tuple(made.values()), checks=tuple(probes), definition_tokens=tokens)
 
 
 @contextlib.contextmanager
@@ -425,7 +430,7 @@ async def _register_check(exchange: Exchange) -> Response:
     else:
         authority.require(WRITE, "node", exchange.agent.config.node_name)
     _require_check(exchange, authority, probe.id)
-    await known.add_check(probe, exchange.given_token)
+    await known.add_check(probe, given.token or exchange.given_token)
     return await _done(exchange)
 
 

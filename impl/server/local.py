@@ -59,10 +59,10 @@ class _Kept(msgspec.Struct, frozen=True):
     services: tuple[Service, ...] = ()
     probes: tuple[Probe, ...] = ()
     tokens: dict[str, str] = {}
-    """With which they were registered, by `_of`."""
+    """With which they were registered, by `key_of`."""
 
 
-def _of(row: Service | Check | Probe) -> str:
+def key_of(row: Service | Check | Probe) -> str:
     return f"{'service' if isinstance(row, Service) else 'check'}/{row.id}"
 
 
@@ -93,7 +93,7 @@ class Local:
         self._members = members
         self._tokens = tokens
         self._registrars: dict[str, str] = {}
-        """The tokens of whoever registered something, by `_of`."""
+        """The tokens of whoever registered something, by `key_of`."""
         self._changed = asyncio.Event()
         self.next_change = asyncio.Event()
         """Set, and replaced, by each change: whoever waits takes it before he looks."""
@@ -116,7 +116,7 @@ class Local:
         async with self._writing:
             others = self._checks_of(service.id) - wanted.keys() if alone else set()
             services = {**self.services, service.id: service}
-            registrars = {_of(service): token, **{_of(probe): token for probe in wanted.values()}}
+            registrars = {key_of(service): token, **{key_of(probe): token for probe in wanted.values()}}
             await self._keep(services, {**self._probes, **wanted}, others, registrars=registrars)
             self.services[service.id] = service
             for id_ in sorted(others):
@@ -144,7 +144,7 @@ class Local:
         """Raises OSError."""
         async with self._writing:
             probes = {**self._probes, probe.id: probe}
-            await self._keep(self.services, probes, registrars={_of(probe): token})
+            await self._keep(self.services, probes, registrars={key_of(probe): token})
             self._take(probe)
         self._change()
 
@@ -217,7 +217,7 @@ class Local:
             tuple(one for id_, one in services.items() if id_ not in defined[0]),
             tuple(one for id_, one in probes.items() if id_ not in defined[1] and id_ not in gone),
         )
-        known = {*map(_of, kept.services), *map(_of, kept.probes)}
+        known = {*map(key_of, kept.services), *map(key_of, kept.probes)}
         told = {**self._registrars, **(registrars or {})}
         tokens = {name: token for name, token in told.items() if token and name in known}
         kept = msgspec.structs.replace(kept, tokens=tokens)
@@ -387,10 +387,10 @@ class Local:
             await self._ports.clock.sleep(SECOND_NS)
 
     def _token_of(self, row: Service | Check) -> str:
-        defined = {*map(_of, self._config.services), *map(_of, self._config.checks)}
-        if _of(row) in defined:
-            return self._tokens.registration
-        return self._registrars.get(_of(row), "") or self._tokens.default
+        defined = {*map(key_of, self._config.services), *map(key_of, self._config.checks)}
+        if key_of(row) in defined:
+            return self._config.definition_tokens.get(key_of(row)) or self._tokens.registration
+        return self._registrars.get(key_of(row), "") or self._tokens.default
 
     async def _sync(self) -> bool:
         """Whether the catalog has taken all. Raises RequestFailed."""

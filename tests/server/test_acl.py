@@ -11,6 +11,7 @@ import pytest
 
 from splitbrain.impl.acl.config import AclConfig, Secrets
 from splitbrain.impl.acl.policy import Access
+from splitbrain.impl.command_line import load
 from splitbrain.impl.features import catalog, kv, mesh, txn
 from splitbrain.impl.features.acl import endpoints
 from splitbrain.impl.features.acl.changes import Link, PutToken
@@ -255,3 +256,24 @@ async def test_no_secret_is_logged(
     for secret in (ROOT, SECRET):
         assert secret not in caplog.text
         assert secret not in printed
+
+
+async def test_services_and_checks_of_files_are_registered_with_their_own_tokens(
+    cluster: ClusterFactory, eventually: Callable[..., Any]
+) -> None:
+    service = f'service {{ name = "web", token = "{SECRET}", check {{ ttl = "1h" }} }}'
+    check = f'check {{ name = "disk", ttl = "1h", token = "{ROOT}" }}'
+    acl = f'acl {{ tokens {{ agent = "{ROOT}" }} }}'
+    written, _ = load(["-dev", "-node=s1", *(f"-hcl={one}" for one in (service, check, acl))], {})
+    assert SECRET not in repr(written)
+    async with cluster(1, acl=DENY) as c:
+        await ready(c, eventually)
+        node = c["s1"]
+        await make_token(node, 'service "web" { policy = "write" }')
+        await node.agent.local.redefine(node.config.reloaded(written)[0])
+
+        async def registered() -> bool:
+            there = await ask(node, catalog.OnNode("s1"))
+            return there is not None and {"service:web", "disk"} <= {one.id for one in there.checks}
+
+        await eventually(registered, "both are in the catalog")
