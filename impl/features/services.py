@@ -144,6 +144,7 @@ class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
             max(after_ns, DEREGISTER_NS_MIN) if after_ns and service_id else 0,
             self.tls_skip_verify,
             self.tls_server_name,
+            self.disable_redirects,
         )
 
 

@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import re
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, TypeVar
 
@@ -311,7 +312,7 @@ class Local:
         else:
             self._critical_since_ns.setdefault(id_, self._ports.clock.monotonic_ns())
         if status != old.status:
-            log.info("check %s is %s: %s", id_, status, output)
+            log.info("check %s is %s: %s", id_, status, re.sub(r"://[^/\s]*@", "://", output))  # no passwords
             self._change()
 
     async def drop_what_stays_critical(self) -> None:

@@ -3,7 +3,7 @@
 A check is passing, warning or critical, with words for it. It is asked at intervals, or says so itself in
 time (TTL).
 
-    HTTP(S)  2xx passes, 429 warns
+    HTTP(S)  2xx passes, 429 warns; redirects are followed
     TCP      whoever accepts a connection passes
     script   exit status 0 passes, 1 warns; only where the agent allows scripts
 
@@ -19,10 +19,11 @@ import os
 import signal
 import socket
 import ssl
+from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from functools import cache
 from typing import cast
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult, unquote_to_bytes, urljoin, urlsplit
 
 import httptools
 import msgspec
@@ -34,6 +35,9 @@ from splitbrain.impl.tls.stream import Session, TlsProtocol
 SECOND_NS = 1_000_000_000
 TIMEOUT_NS = 10 * SECOND_NS
 OUTPUT_BYTES_MAX = 4096
+REDIRECTS = (301, 302, 303, 307, 308)
+REQUESTS_MAX = 10
+"""For one HTTP check, with its redirects."""
 END_SECONDS = 1.0
 """For a script that was killed."""
 
@@ -66,6 +70,7 @@ class Probe(msgspec.Struct, frozen=True):
     """The service goes if it is critical for so long; 0: it stays."""
     tls_skip_verify: bool = False
     tls_server_name: str = ""
+    disable_redirects: bool = False
 
     @property
     def type(self) -> str:
@@ -87,10 +92,31 @@ async def ask(probe: Probe, ports: Ports) -> Finding:
 
 
 async def _ask_http(probe: Probe, ports: Ports) -> Finding:
+    step = probe
+    for _ in range(REQUESTS_MAX):
+        status, text, location = await _exchange(step, ports)
+        if status not in REDIRECTS or not location or probe.disable_redirects:
+            output = f"HTTP {probe.method} {probe.http}: {status} Output: {text}"
+            return PASSING if 200 <= status < 300 else WARNING if status == 429 else CRITICAL, output
+        step = _redirected(step, status, location)
+    raise ValueError(f"stopped after {REQUESTS_MAX} redirects")
+
+
+def _redirected(probe: Probe, status: int, location: str) -> Probe:
+    url = urljoin(probe.http, location)
+    if urlsplit(url).hostname != urlsplit(probe.http).hostname:  # headers may hold credentials
+        probe = msgspec.structs.replace(probe, header={}, tls_server_name="")
+    if status not in (307, 308):
+        probe = msgspec.structs.replace(probe, method="GET", body="")
+    return msgspec.structs.replace(probe, http=url)
+
+
+async def _exchange(probe: Probe, ports: Ports) -> tuple[int, str, str]:
+    """The status, the beginning of the body, and the Location header."""
     url = urlsplit(probe.http)
     secure = url.scheme == "https"
     host, port = url.hostname or "", url.port or (443 if secure else 80)
-    answer = _Answer(_request(probe, url.netloc, f"{url.path or '/'}{'?' if url.query else ''}{url.query}"))
+    answer = _Answer(_request(probe, url))
     tls = None
     if secure:
         context = _tls_context(verify=not probe.tls_skip_verify)
@@ -103,8 +129,7 @@ async def _ask_http(probe: Probe, ports: Ports) -> Finding:
         status, text = await answer.done
     finally:
         transport.abort()
-    output = f"HTTP {probe.method} {probe.http}: {status} Output: {text}"
-    return PASSING if 200 <= status < 300 else WARNING if status == 429 else CRITICAL, output
+    return status, text, answer.location
 
 
 @cache
@@ -116,9 +141,12 @@ def _tls_context(*, verify: bool) -> ssl.SSLContext:
     return context
 
 
-def _request(probe: Probe, host: str, path: str) -> bytes:
+def _request(probe: Probe, url: SplitResult) -> bytes:
+    path = f"{url.path or '/'}{'?' if url.query else ''}{url.query}"
+    credentials = b64encode(unquote_to_bytes(f"{url.username}:{url.password or ''}")).decode()
     given: Mapping[str, tuple[str, ...]] = {
-        "Host": (host,),
+        "Host": (url.netloc.rpartition("@")[2],),
+        "Authorization": () if url.username is None else (f"Basic {credentials}",),
         "User-Agent": ("Consul Health Check",),
         "Accept": ("text/plain, text/*, */*",),
         "Connection": ("close",),
@@ -135,6 +163,7 @@ class _Answer(asyncio.Protocol):
 
     def __init__(self, request: bytes) -> None:
         self.done: asyncio.Future[tuple[int, str]] = asyncio.get_running_loop().create_future()
+        self.location = ""
         self._request = request
         self._parser = httptools.HttpResponseParser(self)
         self._body = b""
@@ -148,6 +177,10 @@ class _Answer(asyncio.Protocol):
         except httptools.HttpParserError as error:
             if not self.done.done():
                 self.done.set_exception(error)
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        if name.lower() == b"location":
+            self.location = value.decode(errors="replace")
 
     def on_body(self, body: bytes) -> None:
         self._body = (self._body + body)[:OUTPUT_BYTES_MAX]
