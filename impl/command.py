@@ -29,6 +29,10 @@ class WrongCommand(Exception):
     """The command line makes no sense: the text says which word of it, and what is expected."""
 
 
+class HelpWanted(Exception):
+    """One of the flags asks for the usage."""
+
+
 class Refused(Exception):
     """The command cannot be done: the text says why."""
 
@@ -130,7 +134,7 @@ class Command:
         return "\n".join(lines)
 
     def given(self, arguments: Iterable[str]) -> Given:
-        """What the words behind the command's name say. Raises WrongCommand."""
+        """What the words behind the command's name say. Raises WrongCommand or HelpWanted."""
         if self.typed:
             return Given({}, list(arguments))
         known = {flag.name: flag for flag in self.flags}
@@ -140,6 +144,8 @@ class Command:
             word = rest.pop(0)
             if word == "--":
                 break
+            if word in HELP:
+                raise HelpWanted
             name, equals, text = word[2 if word.startswith("--") else 1 :].partition("=")
             if name not in known:
                 raise WrongCommand(f"flag provided but not defined: -{name}")

@@ -21,6 +21,7 @@ from splitbrain.impl.command import (
     NO_SUCH_COMMAND,
     NOT_DONE,
     Command,
+    HelpWanted,
     Refused,
     WrongCommand,
     complain,
@@ -64,11 +65,11 @@ def _run(command: Command, arguments: Sequence[str]) -> int:
         asked = bool(HELP & set(flags))
         (say if asked else complain)(usage)
         return DONE if asked else NOT_DONE
-    if arguments and arguments[0] in HELP and not command.typed:
-        say(command.usage())
-        return DONE
     try:
         return command.run(command.given(arguments)) or DONE
+    except HelpWanted:
+        say(command.usage())
+        return DONE
     except WrongCommand as error:
         complain(f"{error}\n\nSee: proconsul {command.name} -help")
         return NOT_DONE

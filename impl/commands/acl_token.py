@@ -67,9 +67,26 @@ def _create(given: Given) -> None:
     acl.show(given, made, about_token)
 
 
+MERGES = {
+    "merge-policies": ("policy-id", "policy-name"),
+    "merge-roles": ("role-id", "role-name"),
+    "merge-service-identities": ("service-identity",),
+    "merge-node-identities": ("node-identity",),
+}
+"""Older switches, and the flags that each turns into its `-append-` form."""
+
+
+def _merges_as_appends(given: Given) -> Given:
+    flags = dict(given.flags)
+    for name in (name for switch, names in MERGES.items() if given[switch] for name in names):
+        flags[f"append-{name}"] += flags[name]
+        flags[name] = ()
+    return Given(flags, given.words)
+
+
 def _update(given: Given) -> None:
     given.only(0)
-    client = Client(given)
+    given, client = _merges_as_appends(given), Client(given)
     accessor = _accessor(client, given)
     path = f"/v1/acl/token/{accessor}"
     token: Thing = trying("Error when retrieving current token", lambda: client.ask("GET", path))
@@ -85,10 +102,13 @@ def _update(given: Given) -> None:
     _refuse_both("service-identity", services, more_services)
     replaced = {one["ServiceName"] for one in more_services}
     kept = [one for one in token.get("ServiceIdentities") or [] if one["ServiceName"] not in replaced]
-    token["ServiceIdentities"] = [*kept, *more_services] if more_services else services
+    token["ServiceIdentities"] = (
+        [*kept, *more_services] if more_services or given["merge-service-identities"] else services
+    )
     nodes, more_nodes = (acl.node_identities(given[f"{prefix}node-identity"]) for prefix in ("", "append-"))
     _refuse_both("node-identity", nodes, more_nodes)
-    token["NodeIdentities"] = [*(token.get("NodeIdentities") or []), *more_nodes] if more_nodes else nodes
+    appends = more_nodes or given["merge-node-identities"]
+    token["NodeIdentities"] = [*(token.get("NodeIdentities") or []), *more_nodes] if appends else nodes
     made = trying(f"Failed to update token {accessor}", lambda: client.ask("PUT", path, token))
     acl.show(given, made, about_token)
 
@@ -191,6 +211,7 @@ COMMANDS = (
             *acl.link_flags("role", "append-", "added to those that it has"),
             *acl.identity_flags(),
             *acl.identity_flags("append-"),
+            *(Flag(switch, "Keep those that it has, as the -append- flags do.", False) for switch in MERGES),
             *acl.SHOWN,
             *HTTP_FLAGS,
         ),

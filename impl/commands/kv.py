@@ -69,6 +69,8 @@ def _put(given: Given) -> None:
     if not given.words:
         raise Refused("Error! Missing KEY argument")
     key, *data = given.only(1, 2)
+    if key.startswith("/"):
+        raise Refused(f"Error! Failed writing data: Invalid key. Key must not begin with a '/': {key}")
     value = content(data[0]) if data else b""
     if given["base64"]:
         try:

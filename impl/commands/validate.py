@@ -5,8 +5,6 @@ Source: Consul, command/validate.
 
 from __future__ import annotations
 
-from pathlib import Path
-
 from splitbrain.impl.command import Command, Flag, Given, Refused, WrongCommand, complain, say
 
 
@@ -15,10 +13,9 @@ def _validate(given: Given) -> None:
 
     if not given.words:
         raise WrongCommand("Must specify at least one config file or directory")
+    form = [f"-config-format={given['config-format']}"] if given["config-format"] else []
     try:
-        warnings = load(
-            [f"-config-{'dir' if Path(path).is_dir() else 'file'}={path}" for path in given.words]
-        )[1]
+        warnings = load([*form, *(f"-config-file={path}" for path in given.words)])[1]
     except (BrokenConfig, UsageError) as error:
         raise Refused(f"Config validation failed: {error}") from error
     if not given["quiet"]:
@@ -34,6 +31,9 @@ COMMANDS = (
         _validate,
         "FILE_OR_DIRECTORY...",
         "Reads configuration files as an agent would that is given them all, and says what is wrong.",
-        (Flag("quiet", "Say nothing if they are right.", False),),
+        (
+            Flag("quiet", "Say nothing if they are right.", False),
+            Flag("config-format", "json or hcl, whatever the files are called.", value="format"),
+        ),
     ),
 )

@@ -24,6 +24,10 @@ def test_policies_roles_and_tokens_are_made_shown_and_deleted(
     assert typed("acl", "role", "create", "-name=apps", "-policy-name=app").code == 0
     token = json.loads(typed("acl", "token", "create", "-role-name=apps", "-format=json").out)
     assert [role["Name"] for role in token["Roles"]] == ["apps"]
+    update = ("acl", "token", "update", f"-id={token['AccessorID']}", "-format=json")
+    typed(*update, "-policy-name=app", "-node-identity=n1:dc1")
+    merged = typed(*update, "-merge-policies", "-policy-name=global-management", "-merge-node-identities")
+    assert [len(json.loads(merged.out)[name]) for name in ("Policies", "NodeIdentities")] == [2, 1]
     assert "Name:         apps" in typed("acl", "role", "read", "-name=apps").out
     for kind, name in (("role", "apps"), ("policy", "app")):
         said = typed("acl", kind, "delete", f"-name={name}")

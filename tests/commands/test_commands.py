@@ -223,3 +223,20 @@ def test_a_token_is_sent_from_where_it_is(
     ]
     client = Client(Command("", "", flags=CLIENT_FLAGS).given(given))
     assert client._headers["X-Consul-Token"] == f"of the {place}"
+
+
+def test_a_key_that_could_not_be_read_back_is_not_written(typed: Any) -> None:
+    """`kv get` and `kv delete` drop the slash."""
+    code, _, why = typed("kv", "put", "/slash", "1")
+    assert code == 1 and "must not begin with a '/'" in why
+
+
+def test_help_may_follow_other_flags(typed: Any) -> None:
+    assert typed("kv", "get", "-recurse", "--help") == typed("kv", "get", "-h")
+    assert typed("kv", "put", "help", "-h").out == "Success! Data written to: help\n"
+
+
+def test_validate_takes_a_format_for_files_of_any_name(typed: Any, tmp_path: Path) -> None:
+    """Tools such as Ansible validate a temporary file."""
+    (tmp_path / "source").write_text('data_dir = "data"\nbind_addr = "127.0.0.1"')
+    assert typed("validate", "-config-format=hcl", str(tmp_path / "source")).code == 0
