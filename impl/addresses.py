@@ -40,8 +40,13 @@ class Interface(NamedTuple):
 
 def own(text: str) -> tuple[str, ...]:
     """Addresses to listen on, each once. Raises ValueError."""
-    found = _TEMPLATE.sub(lambda match: _expand(match[1]), text).split()
+    found = expanded(text).split()
     return tuple(dict.fromkeys(one if one.startswith(UNIX) else normal(one) for one in found))
+
+
+def expanded(text: str) -> str:
+    """The text with addresses in place of its templates. Raises ValueError."""
+    return _TEMPLATE.sub(lambda match: _expand(match[1]), text)
 
 
 def normal(text: str) -> str:

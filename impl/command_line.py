@@ -232,13 +232,13 @@ class _Reader:
             raise BrokenConfig(f"{key}: {error}") from None
 
     def others(self, key: str, default_port: int) -> tuple[str, ...]:
-        """Addresses of other agents, as they are written."""
-        values = self.texts(key)
-        for text in values:
-            try:
+        """Addresses of other agents, as they are written, with templates expanded."""
+        try:
+            values = tuple(map(addresses.expanded, self.texts(key)))
+            for text in values:
                 parse_address(text, default_port)
-            except ValueError as error:
-                raise BrokenConfig(f"{key}: {error}") from None
+        except ValueError as error:
+            raise BrokenConfig(f"{key}: {error}") from None
         return values
 
 
@@ -282,6 +282,8 @@ def _agent_config(settings: Settings, *, dev: bool) -> tuple[AgentConfig, set[st
         raise BrokenConfig("bootstrap_expect: only a server can bootstrap (-server)")
     bind = read.address("bind_addr", "127.0.0.1" if dev else "0.0.0.0")
     advertise = read.address("advertise_addr", _advertised(bind))
+    if ipaddress.ip_address(advertise).is_unspecified:
+        raise BrokenConfig(f"advertise_addr: other agents cannot reach {advertise}")
     clients = read.own_addresses("client_addr", ("127.0.0.1",))
     lan_port = read.port("ports.serf_lan", 8301)
     node_name = read.text("node_name", socket.gethostname())
@@ -360,11 +362,11 @@ def _agent_config(settings: Settings, *, dev: bool) -> tuple[AgentConfig, set[st
         session_ttl_ns_min=read.duration("session_ttl_min", AgentConfig.session_ttl_ns_min),
         kv_max_value_size=read.size("limits.kv_max_value_size", AgentConfig.kv_max_value_size),
         txn_max_req_len=read.size("limits.txn_max_req_len", AgentConfig.txn_max_req_len),
-        http_max_conns_per_client=read.count(
-            "limits.http_max_conns_per_client", AgentConfig.http_max_conns_per_client, 0
+        http_max_conns_per_client=max(
+            0, read.take("limits.http_max_conns_per_client", AgentConfig.http_max_conns_per_client)
         ),
-        rpc_max_conns_per_client=read.count(
-            "limits.rpc_max_conns_per_client", AgentConfig.rpc_max_conns_per_client, 0
+        rpc_max_conns_per_client=max(
+            0, read.take("limits.rpc_max_conns_per_client", AgentConfig.rpc_max_conns_per_client)
         ),
         rate_limits=_rate_limits(read),
         https_handshake_timeout_ns=read.timeout(
@@ -487,11 +489,11 @@ def _http(read: _Reader, clients: tuple[str, ...]) -> HttpConfig:
     for name, value in (headers := read.named("http_config.response_headers")).items():
         if not re.fullmatch(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", name) or not value.isprintable():
             raise BrokenConfig(f"http_config.response_headers: {name!r} with {value!r} is no header")
-    for network in (writers := read.texts("http_config.allow_write_http_from")):
-        try:
-            ipaddress.ip_network(network)
-        except ValueError as error:
-            raise BrokenConfig(f"http_config.allow_write_http_from: {error}") from None
+    try:
+        networks = read.texts("http_config.allow_write_http_from")
+        writers = tuple(str(ipaddress.ip_network(network, strict=False)) for network in networks)
+    except ValueError as error:
+        raise BrokenConfig(f"http_config.allow_write_http_from: {error}") from None
     longest_ns = read.duration("max_query_time", HttpConfig.wait_ns_max)
     if longest_ns > HttpConfig.wait_ns_max:
         raise BrokenConfig("max_query_time: no server waits longer than 10m")

@@ -88,7 +88,7 @@ def checked(given: dict[str, Any], source: str, warnings: list[str]) -> Settings
     for name, value in _flat(given, "", wrong):
         key = KEYS[name]
         problem = _problem(key.kind, value)
-        if problem and key.secret:
+        if problem and (key.secret or "provider=" in str(value)):  # cloud auto-join has credentials
             problem = f"it is {key.kind.value}"
         if problem:
             wrong.append(f"{name}: {problem}")
@@ -121,7 +121,8 @@ def _flat(given: dict[str, Any], prefix: str, wrong: list[str]) -> Iterator[tupl
             if isinstance(inner, dict):
                 yield from _flat(inner, f"{path}.", wrong)
             else:
-                wrong.append(f"{path}: {_short(value)} is not one object")
+                shown = "it" if path.startswith("acl") else _short(value)  # it may be a token
+                wrong.append(f"{path}: {shown} is not one object")
         else:
             yield path, _value(key, value)
 

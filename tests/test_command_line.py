@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ipaddress
 import json
 import subprocess
 import sys
@@ -146,6 +147,9 @@ def test_a_wrong_flag_is_named(arguments: list[str], text: str) -> None:
         ('{"server": "yes"}', "c.json: server: 'yes' is neither true nor false"),
         ('{"bootstrap_expect": true}', "bootstrap_expect: True is not a whole number"),
         ('{"bind_addr": "everywhere"}', "bind_addr: 'everywhere' is not an IP address"),
+        ('{"advertise_addr": "0.0.0.0"}', "advertise_addr: other agents cannot reach 0.0.0.0"),
+        ('{"auto_config": {"enabled": true}}', "auto_config.enabled: agents are configured by files"),
+        ('{"auto_config": {"authorization": {"enabled": true}}}', "auto_config.authorization: agents are"),
         ('{"ports": {"http": 70000}}', "ports.http: 70000 is not a port"),
         ('{"retry_interval": "soon"}', "retry_interval: 'soon' is not a duration"),
         ('{"retry_join": [1]}', "retry_join: [1] is not a list of texts"),
@@ -301,3 +305,30 @@ def test_port_zero_closes_a_client_port() -> None:
     config = configured("-dev", "-hcl=ports { http = 0, https = 0, dns = 0 }")
     assert (config.http.port, config.https_port, config.dns.port) == (-1, -1, -1)
     assert configured("-dev").dns.port is None
+
+
+@pytest.mark.parametrize(
+    "piece",
+    [
+        "auto_config { enabled = false }",
+        "acl_enforce_version_8 = true",
+        "limits { http_max_conns_per_client = -1, rpc_max_conns_per_client = -1 }",
+        'http_config { allow_write_http_from = ["127.0.0.1/8"] }',
+    ],
+)
+def test_ordinary_settings_of_consul_are_accepted(piece: str) -> None:
+    config, _ = load(["-dev", f"-hcl={piece}"], {})
+    assert min(config.http_max_conns_per_client, config.rpc_max_conns_per_client) >= 0
+    for network in config.http.writers:
+        ipaddress.ip_network(network)
+
+
+def test_an_address_to_join_may_be_a_template() -> None:
+    assert configured("-dev", '-retry-join={{ GetInterfaceIP "lo" }}:8301').retry_join == ("127.0.0.1:8301",)
+
+
+@pytest.mark.parametrize("piece", ['acl { tokens = "hunter2" }', 'retry_join = "provider=aws key=hunter2"'])
+def test_a_misplaced_secret_is_not_shown(piece: str) -> None:
+    with pytest.raises(BrokenConfig) as caught:
+        load(["-dev", f"-hcl={piece}"], {})
+    assert "hunter2" not in str(caught.value)
