@@ -254,7 +254,7 @@ def define(config: AgentConfig, services: Sequence[Any], checks: Sequence[Any]) 
             made[service.id] = service
             own = one.probes(scripts=scripts)
             probes += own
-            tokens |= dict.fromkeys(map(local.key_of, (service, *own)), one.token)
+            tokens |= dict.fromkeys([local.key_of(service), *map(local.key_of, own)], one.token)
     for number, given in enumerate(checks, 1):
         with _naming("checks", number, given):
             check = body.convert(given, GivenCheck)

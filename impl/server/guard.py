@@ -239,7 +239,8 @@ class Guard:
     async def seen(self, query: Query[Result], options: Options, store: Store) -> Seen:
         """The query, as far as its answer may be seen. Raises RequestFailed."""
         if isinstance(query, ResolveToken) and query.datacenter != self._config.datacenter:
-            query = msgspec.structs.replace(query, global_only=True)
+            abroad = ResolveToken(query.secret, query.datacenter, global_only=True)
+            return Seen(abroad, lambda: self._case(NOBODY, store))
         if type(query) in self._open_to_all:
             return Seen(query, lambda: self._case(NOBODY, store))
         resolver = await self._resolver(_token_for(query, store) or options.token)
