@@ -232,13 +232,13 @@ class _Reader:
             raise BrokenConfig(f"{key}: {error}") from None
 
     def others(self, key: str, default_port: int) -> tuple[str, ...]:
-        """Addresses of other agents, as they are written."""
-        values = self.texts(key)
-        for text in values:
-            try:
+        """Addresses of other agents, as they are written, with templates expanded."""
+        try:
+            values = tuple(map(addresses.expanded, self.texts(key)))
+            for text in values:
                 parse_address(text, default_port)
-            except ValueError as error:
-                raise BrokenConfig(f"{key}: {error}") from None
+        except ValueError as error:
+            raise BrokenConfig(f"{key}: {error}") from None
         return values
 
 
@@ -282,6 +282,8 @@ def _agent_config(settings: Settings, *, dev: bool) -> tuple[AgentConfig, set[st
         raise BrokenConfig("bootstrap_expect: only a server can bootstrap (-server)")
     bind = read.address("bind_addr", "127.0.0.1" if dev else "0.0.0.0")
     advertise = read.address("advertise_addr", _advertised(bind))
+    if ipaddress.ip_address(advertise).is_unspecified:
+        raise BrokenConfig(f"advertise_addr: other agents cannot reach {advertise}")
     clients = read.own_addresses("client_addr", ("127.0.0.1",))
     lan_port = read.port("ports.serf_lan", 8301)
     node_name = read.text("node_name", socket.gethostname())
@@ -354,14 +356,15 @@ def _agent_config(settings: Settings, *, dev: bool) -> tuple[AgentConfig, set[st
         rpc_hold_timeout_ns=read.duration("performance.rpc_hold_timeout", AgentConfig.rpc_hold_timeout_ns),
         node_meta=read.named("node_meta"),
         enable_script_checks=scripts,
+        enable_local_script_checks=read.switch("enable_local_script_checks", scripts),
         session_ttl_ns_min=read.duration("session_ttl_min", AgentConfig.session_ttl_ns_min),
         kv_max_value_size=read.size("limits.kv_max_value_size", AgentConfig.kv_max_value_size),
         txn_max_req_len=read.size("limits.txn_max_req_len", AgentConfig.txn_max_req_len),
-        http_max_conns_per_client=read.count(
-            "limits.http_max_conns_per_client", AgentConfig.http_max_conns_per_client, 0
+        http_max_conns_per_client=max(
+            0, read.take("limits.http_max_conns_per_client", AgentConfig.http_max_conns_per_client)
         ),
-        rpc_max_conns_per_client=read.count(
-            "limits.rpc_max_conns_per_client", AgentConfig.rpc_max_conns_per_client, 0
+        rpc_max_conns_per_client=max(
+            0, read.take("limits.rpc_max_conns_per_client", AgentConfig.rpc_max_conns_per_client)
         ),
         rate_limits=_rate_limits(read),
         https_handshake_timeout_ns=read.timeout(
@@ -379,7 +382,7 @@ def _agent_config(settings: Settings, *, dev: bool) -> tuple[AgentConfig, set[st
         encrypt_verify_outgoing=read.switch("encrypt_verify_outgoing", True),
         disable_keyring_file=read.switch("disable_keyring_file"),
         tls=_tls(read),
-        https_port=read.port("ports.https", -1),
+        https_port=read.port("ports.https", -1) or -1,
         connect=read.switch("connect.enabled"),
         connect_cluster_id=str(read.take("connect.ca_config", {}).get("cluster_id", "")),
         disable_coordinates=read.switch("disable_coordinates"),
@@ -391,15 +394,13 @@ def _agent_config(settings: Settings, *, dev: bool) -> tuple[AgentConfig, set[st
         dev=dev,
     )
     defined = read.objects("services"), read.objects("checks")
-    scripts = read.switch("enable_local_script_checks", scripts)
     if any(defined):
         from splitbrain.impl.features.services import define
 
         try:
-            services, checks = define(config, *defined, scripts=scripts)
+            config = define(config, *defined)
         except ValueError as error:
             raise BrokenConfig(str(error)) from None
-        config = replace(config, services=services, checks=checks)
     return config, read.asked
 
 
@@ -486,17 +487,17 @@ def _http(read: _Reader, clients: tuple[str, ...]) -> HttpConfig:
     for name, value in (headers := read.named("http_config.response_headers")).items():
         if not re.fullmatch(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", name) or not value.isprintable():
             raise BrokenConfig(f"http_config.response_headers: {name!r} with {value!r} is no header")
-    for network in (writers := read.texts("http_config.allow_write_http_from")):
-        try:
-            ipaddress.ip_network(network)
-        except ValueError as error:
-            raise BrokenConfig(f"http_config.allow_write_http_from: {error}") from None
+    try:
+        networks = read.texts("http_config.allow_write_http_from")
+        writers = tuple(str(ipaddress.ip_network(network, strict=False)) for network in networks)
+    except ValueError as error:
+        raise BrokenConfig(f"http_config.allow_write_http_from: {error}") from None
     longest_ns = read.duration("max_query_time", HttpConfig.wait_ns_max)
     if longest_ns > HttpConfig.wait_ns_max:
         raise BrokenConfig("max_query_time: no server waits longer than 10m")
     return HttpConfig(
         addresses=read.own_addresses("addresses.http", clients),
-        port=read.port("ports.http", 8500),
+        port=read.port("ports.http", 8500) or -1,  # 0 means "off" in Consul, not "any free port"
         https_addresses=read.own_addresses("addresses.https", clients),
         socket_owner=(_id(read, "unix_sockets.user"), _id(read, "unix_sockets.group")),
         socket_mode=int(modes, 8) if modes else None,
@@ -534,7 +535,7 @@ def _dns(read: _Reader, clients: tuple[str, ...]) -> DnsConfig:
         raise BrokenConfig("addresses.dns: DNS cannot be on a unix socket")
     return DnsConfig(
         addresses=listening,
-        port=read.port("ports.dns", 0) or None,
+        port=None if read.take("ports.dns", None) is None else read.port("ports.dns", -1) or -1,
         domain=_domain(read, "domain", DnsConfig.domain),
         alt_domain=_domain(read, "alt_domain", ""),
         node_ttl=read.duration("dns_config.node_ttl", 0) // SECOND_NS,
