@@ -34,7 +34,7 @@ from typing import Literal, TypeVar
 
 import msgspec
 
-from splitbrain.harness import locks
+from splitbrain.harness import locks, redaction
 from splitbrain.harness.spec import Spec
 from splitbrain.harness.systems import MembershipBounds, Promise
 from splitbrain.harness.verdict import Verdict
@@ -208,8 +208,14 @@ def at_work(directory: Path) -> Iterator[None]:
 
 
 def write_test(directory: Path, record: TestRecord) -> None:
-    """Write test.json. Raises StoreError."""
-    write(directory / "test.json", record)
+    """Write test.json, without the secrets among its settings. Raises StoreError."""
+    shown = msgspec.structs.replace(
+        record,
+        extra={name: redaction.setting(name, value) for name, value in record.extra.items()},
+        upgrade_to=list(map(redaction.assignment, record.upgrade_to)),
+        command=list(map(redaction.argument, record.command)),
+    )
+    write(directory / "test.json", shown)
 
 
 def write_results(directory: Path, results: Results) -> None:

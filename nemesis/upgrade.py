@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any
 
+from splitbrain.harness import redaction
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -41,7 +42,7 @@ class Upgrade:
         nodes, note = await targets.processes(environment, operation.value)
         waited = round(loop.time() - began, 9)
         await self._roll(environment, nodes, environment.options.upgraded())
-        to = list(environment.options.upgrade_to)
+        to = list(map(redaction.assignment, environment.options.upgrade_to))
         return {"target": targets.name(operation.value), "nodes": nodes, "to": to, "waited": waited, **note}
 
     async def _roll(self, environment: Environment, nodes: Sequence[str], options: Options) -> None:

@@ -101,7 +101,7 @@ def _weight(cells: Iterable[Cell | None]) -> tuple[int, ...]:
 def _waiting(planned: NightRecord) -> dict[_Series, EntryRecord]:
     """What was planned, by what the runs of it have in common."""
     return {
-        (entry.system, entry.world, entry.workload, entry.nemesis, apart(entry.options)): entry
+        (entry.system, entry.world, entry.workload, entry.nemesis, apart(entry.shown)): entry
         for entry in planned.entries
     }
 

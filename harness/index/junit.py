@@ -58,7 +58,7 @@ def _run(suite: Element, run: Digest, names: Counter[str]) -> None:
 def _without_verdict(view: View) -> Iterator[tuple[str, str]]:
     for entry in view.planned.entries if view.planned is not None else ():
         if entry.state in ("skipped", "planned", "interrupted"):
-            yield ", ".join([entry.workload, entry.nemesis, *entry.options]), entry.reason or entry.state
+            yield ", ".join([entry.workload, entry.nemesis, *entry.shown]), entry.reason or entry.state
     for one in view.unjudged:
         yield one.run, f"{one.state}{f': {one.why}' if one.why else ''}"
 

@@ -171,7 +171,7 @@ def line(entry: EntryRecord) -> str:
 
 
 def _name(entry: EntryRecord) -> str:
-    parts = [entry.system, entry.world, entry.workload, entry.nemesis, *entry.options, f"--seed={entry.seed}"]
+    parts = [entry.system, entry.world, entry.workload, entry.nemesis, *entry.shown, f"--seed={entry.seed}"]
     return " ".join(parts)
 
 

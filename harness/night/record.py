@@ -27,7 +27,7 @@ from typing import Literal
 
 import msgspec
 
-from splitbrain.harness import locks, store
+from splitbrain.harness import locks, redaction, store
 from splitbrain.harness.store import Outcome, StoreError
 from splitbrain.harness.systems.known import Known
 
@@ -95,6 +95,11 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     runs: list[RunRecord] = []
     """The first, and then, if that failed, or if the entry had failed when it was last done, the same again
     with its seed: a failure that does not always come is flaky."""
+
+    @property
+    def shown(self) -> list[str]:
+        """The options without their secrets, for pages and terminals."""
+        return list(map(redaction.argument, self.options))
 
     @property
     def outcomes(self) -> list[Outcome]:

@@ -107,6 +107,6 @@ class Planned:
 
 
 def _id(entry: EntryRecord) -> str:
-    others = (word.removeprefix("--") for word in entry.options)
+    others = (word.removeprefix("--") for word in entry.shown)
     system = [entry.system] if entry.known else []
     return "-".join([*system, entry.workload, entry.nemesis, entry.world, *others])

@@ -14,7 +14,7 @@ from typing import TypeVar
 
 import msgspec
 
-from splitbrain.harness import protocol
+from splitbrain.harness import protocol, redaction
 from splitbrain.harness.history import BrokenHistory, History
 from splitbrain.harness.protocol import Step
 from splitbrain.harness.store import ADAPTER, WORKLOAD, Results, TestRecord
@@ -107,7 +107,9 @@ def texts(run: Run) -> Sequence[tuple[str, str]]:
     for path in [*sources, *configuration]:
         try:
             if path.is_file() and path.stat().st_size <= _TEXT_MAX:
-                found.append((path.relative_to(run.directory).as_posix(), path.read_text(encoding="utf-8")))
+                text = path.read_text(encoding="utf-8")
+                shown = text if path in sources else redaction.configuration(text)
+                found.append((path.relative_to(run.directory).as_posix(), shown))
         except (OSError, UnicodeDecodeError):
             continue
     return found

@@ -411,10 +411,17 @@ async def await_nodes(
             task.cancel()
 
 
+_LOG_LINE_MAX = 400
+"""Characters. A line of a structured log can fill a terminal."""
+
+
 def tail_of_log(cluster: Cluster, node: str, lines: int = 15) -> str:
     """The end of a node's log, for an error message."""
     try:
         text = cluster.log(node).read_text(errors="replace")
     except OSError as error:
         return f"(no log: {error})"
-    return "".join(f"  {node}| {line}\n" for line in text.splitlines()[-lines:])
+    return "".join(
+        f"  {node}| {line[:_LOG_LINE_MAX]}{'…' * (len(line) > _LOG_LINE_MAX)}\n"
+        for line in text.splitlines()[-lines:]
+    )

@@ -1,0 +1,57 @@
+"""Secrets in settings and configuration files, hidden before a run's record or page shows them.
+
+A report is made to be attached to a bug. Secrets are recognised by their names, since the harness knows no
+system's settings.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any
+
+HIDDEN = "(hidden)"
+
+_SECRET = (
+    r"[\w-]*(?:pass|passwd|password|passphrase|secret|secret[_-]?id|tokens?|cookie|credentials?|masterauth"
+    r"|(?:api|access|private|secret|encrypt)[_-]?key)|encrypt"
+)
+_NAME = re.compile(rf"(?:^|\.)(?:{_SECRET})(?:\.|$)", re.IGNORECASE)
+_LINE = re.compile(
+    rf"^([ \t]*(?:[\w-]+\.)*(?:{_SECRET})[ \t]*[=: \t][ \t]*)[^\s{{=:].*$", re.IGNORECASE | re.M
+)
+
+
+def setting(name: str, value: str) -> str:
+    """The value of `--setting=NAME=VALUE`, which may be JSON."""
+    return HIDDEN if _NAME.search(name) else configuration(value)
+
+
+def assignment(text: str) -> str:
+    """`NAME=VALUE`. Other texts are returned as they are."""
+    name, equals, value = text.partition("=")
+    return f"{name}={setting(name, value)}" if equals else text
+
+
+def argument(word: str) -> str:
+    """One word of a run's command line."""
+    flag, _, given = word.partition("=")
+    return f"{flag}={assignment(given)}" if flag in ("--setting", "--upgrade-to") and given else word
+
+
+def configuration(text: str) -> str:
+    """A file of JSON, or of lines that begin with a name. A file without secrets is returned as it is."""
+    try:
+        given = json.loads(text)
+    except ValueError:
+        return _LINE.sub(rf"\1{HIDDEN}", text)
+    shown = _json(given, secret=False)
+    return text if shown == given else json.dumps(shown, indent=2 if "\n" in text else None)
+
+
+def _json(value: Any, secret: bool) -> Any:
+    if isinstance(value, dict):
+        return {name: _json(one, secret or bool(_NAME.search(name))) for name, one in value.items()}
+    if isinstance(value, list):
+        return [_json(one, secret) for one in value]
+    return HIDDEN if secret and not isinstance(value, bool) else value
