@@ -71,7 +71,7 @@ class Problem:
     """violation: the world or a follower saw a promise broken · setup: the system did not come up ·
     injection: a fault was not injected or not healed · crash: an agent ended on its own ·
     harness: a bug in a client, generator or nemesis · store: there was no room to record the rest ·
-    no-success: a function was tried and never succeeded ·
+    no-success: a function was tried and never succeeded, or the final operations of a node did not ·
     recovery: it did not serve again after the heal ·
     interrupted: somebody pressed Ctrl-C (what was recorded is judged as it is)."""
     message: str
@@ -514,8 +514,23 @@ class _Run:
         # Who has not recovered in time is asked once more, and not for long.
         seconds = min(FINAL_TIMEOUT, 2 * test.operation_timeout) if unserved else FINAL_TIMEOUT
         deadline = recorder.now() + gen.nanoseconds(seconds)
+        latest: dict[str, Op] = {}
+
+        def note(event: Op) -> bool:
+            latest[str(event.node)] = event
+            return False
+
         # The reads may be of everything there is: begun anew each second, none might ever end.
-        await self._phase(interpreter, final, deadline=deadline, patient=True)
+        await self._phase(interpreter, final, deadline=deadline, stop_when=note, patient=True)
+        failing = sorted(node for node, event in latest.items() if event.type != "ok")
+        if failing and not unserved and recorder.now() >= deadline:
+            # Checkers judge the nodes that answered, and would call the whole cluster valid.
+            last = latest[failing[0]]
+            self._problem(
+                "no-success",
+                f"the final operations still failed on {', '.join(failing)} after {seconds:g} s; "
+                f"the last {last.f}: {last.error}",
+            )
 
     async def _phase(
         self,

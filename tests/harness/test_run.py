@@ -613,6 +613,22 @@ def test_final_operations_that_retry_do_not_flood_a_node_that_is_down(
     assert 10 < reads < 100
 
 
+def test_a_node_whose_final_reads_never_succeed_is_a_problem(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def refuse_on_n2(kv: KV, operation: Operation) -> Any:
+        assert isinstance(operation.process, int)
+        if "final" in bench.observer.phases and bench.test.node(operation.process) == "n2":
+            raise Refused("the index is broken")
+
+    monkeypatch.setattr("splitbrain.harness.run.FINAL_TIMEOUT", 1.0)
+    bench.workload.perform = refuse_on_n2
+    bench.workload.final = lambda: gen.each_thread(gen.until_ok(gen.repeat(READ)))
+    result, _ = bench.drive()
+    told = "the final operations still failed on n2 after 1 s; the last read: the index is broken"
+    assert result.problems == (Problem("no-success", told),)
+
+
 def test_cancellation_heals_and_takes_the_world_down(bench: Bench) -> None:
     bench.damage("partition", generator=Operation("start-partition", "one"))
     bench.change(time_limit=60.0)
