@@ -3,7 +3,7 @@
 Verifies
     from operations `add` (an element) and `read` (all elements), for each key by itself:
     - no element is *lost*: acknowledged (or seen), then missing, and in no read that ended after that;
-      with `converges`, also: acknowledged, and missing from any read that late;
+      with `converges`, only reads that late prove a loss, and any of them does for an acknowledged element;
     - nothing *unexpected*: what is read had been asked to be added before the read ended, and not refused;
     - nothing *duplicated* within one read;
     - with `linearizable`, no read is *stale*: none that began after an element was known misses it.
@@ -23,7 +23,6 @@ Complexity
 
 from __future__ import annotations
 
-import math
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
@@ -54,10 +53,10 @@ class SetFull:
     def name(self) -> str:
         return "set-full"
 
-    def _settled(self, history: History) -> float:
+    def _settled(self, history: History) -> float | None:
         """The time from which on no node may lag."""
         if self.converges is None:
-            return math.inf
+            return None
         changes = (op.time for op in history.ops if op.f == "add" or op.f.startswith(("start-", "stop-")))
         return max(changes, default=0) + self.converges * 1e9
 
@@ -98,6 +97,12 @@ class SetFull:
             summary = (
                 f"{total['never read']} of {total['acknowledged']} acknowledged elements were never looked "
                 f"for: no read that began after their acknowledgement succeeded. A final read is missing."
+            )
+        elif total["lagging"]:
+            validities.append("unknown")
+            summary = (
+                f"{total['lagging']} elements are missing from the last read, but its node was still allowed "
+                "to lag. A final read is missing."
             )
         else:
             first_too = f" and {total['there at first']} older" if total["there at first"] else ""
@@ -151,14 +156,19 @@ class _Element:
     """The last completion of a read that saw it."""
     looked_for: bool = False
     """A read began after its acknowledgement."""
-    overdue: bool = False
-    """A read missed it when no node might lag any more."""
+    overdue: bool | None = None
+    """Whether a read missed it when no node might lag any more; None if the lag has no bound."""
+
+    @property
+    def gone(self) -> bool:
+        """A read missed it, and no later read saw it."""
+        return bool(self.missing) and self.last_seen < self.missing[-1][0].index
 
     @property
     def lost(self) -> bool:
         if self.overdue and self.acknowledged is not None:
             return True
-        return bool(self.missing) and self.last_seen < self.missing[-1][0].index
+        return self.gone and self.overdue is not False
 
 
 class _Set:
@@ -190,7 +200,7 @@ class _Set:
         if element.known is None or completion.index < element.known:
             element.known, element.acknowledged = completion.index, completion
 
-    def judge(self, settled: float) -> None:
+    def judge(self, settled: float | None) -> None:
         views: list[tuple[Op, Op, set[Any]]] = []
         for invoke, completion in self.reads:
             values = [hashable(value) for value in completion.value or ()]
@@ -219,7 +229,7 @@ class _Set:
                 at += 1
             for token in expected - view:
                 self.elements[token].missing.append((invoke, completion))
-                self.elements[token].overdue = invoke.time >= settled
+                self.elements[token].overdue = None if settled is None else invoke.time >= settled
         last_read = views[-1][0].index if views else -1
         for element in self.elements.values():
             element.looked_for = element.acknowledged is not None and last_read > element.acknowledged.index
@@ -235,6 +245,7 @@ class _Set:
                 "reads": len(self.reads),
                 "lost": sum(one.lost for one in elements),
                 "stale": sum(bool(one.missing) and not one.lost for one in elements),
+                "lagging": sum(one.gone and not one.lost for one in elements),
                 "never read": sum(one.acknowledged is not None and not one.looked_for for one in elements),
                 "recovered": sum(
                     one.acknowledged is None and one.row is not None and one.last_seen >= 0

@@ -8,6 +8,7 @@ reads once more, for what is missing then is lost.
 from __future__ import annotations
 
 import itertools
+import math
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -47,9 +48,12 @@ class Set(Workload):
         return SetClient(await test.kv(cluster, node, "write", "scan"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
+        converges = test.promise.staleness if test.promise else None
+        if converges is None and not test.fresh and test.script is not None and not test.script.final:
+            converges = math.inf  # only final reads tell a loss from a lag, and this scenario has none
         return (
             # Without consistent reads nobody promises that a read is fresh, but nothing may be lost.
-            SetFull(linearizable=test.fresh, converges=test.promise.staleness if test.promise else None),
+            SetFull(linearizable=test.fresh, converges=converges),
             Availability(test.system.recovery_bound(test.options)),
             Stats(),
             Performance(),
