@@ -64,7 +64,8 @@ class ZooKeeper(System):
                 "Writes are linearizable, and so are reads after a sync, as long as no two servers take "
                 "themselves for the leader",
                 INTERNALS,
-                given=False,
+                "consistent-prefix",
+                given=synced,
             )
         else:
             sentence = "Writes are linearizable; a server answers reads from what it has, which may be old"

@@ -10,6 +10,9 @@ from typing import Any
 import pytest
 
 from splitbrain.harness import registry, store
+from splitbrain.harness.assembly import checkers_here
+from splitbrain.harness.history import History, Op
+from splitbrain.harness.simulation.scenario import Scenario
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.zookeeper import SCRIPT, ZooKeeperKV
@@ -108,6 +111,19 @@ def test_who_has_an_older_token_than_the_last_to_write_is_refused() -> None:
     kv, _ = client((b"9", stat()))
     with pytest.raises(Refused, match="later holder"):
         kv.use("l", 5)
+
+
+@pytest.mark.parametrize(
+    ("f", "value", "valid"), [("read", 2, "valid"), ("read", 1, "allowed"), ("cas", [1, 3], "invalid")]
+)
+def test_a_sync_excuses_a_stale_read_but_no_lost_write(f: str, value: Any, valid: str) -> None:
+    cut = {"cut": [["n1", "n3"], ["n3", "n1"], ["n2", "n3"], ["n3", "n2"]]}
+    ops = [Op(at, at, "info", "nemesis", "start-partition", None, cut) for at in range(2)]
+    for function, result in (("write", 1), ("write", 2), (f, value)):
+        ops.append(Op(len(ops), len(ops), "invoke", 0, function, "k", None if function == "read" else result))
+        ops.append(Op(len(ops), len(ops), "ok", 0, function, "k", result))
+    test = Scenario(system="zookeeper", workload="register", nodes=3, servers=3, time_limit=1.0).test()
+    assert checkers_here(test)[0].check(History(ops)).valid == valid
 
 
 def test_a_wrong_setting_is_told_in_a_sentence() -> None:
