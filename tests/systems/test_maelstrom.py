@@ -8,6 +8,7 @@ import sys
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -24,6 +25,7 @@ from splitbrain.harness.systems.maelstrom.client import Client
 from splitbrain.harness.systems.maelstrom.journal import Clock, Journal
 from splitbrain.harness.systems.maelstrom.services import Services
 from splitbrain.harness.systems.maelstrom.settings import Settings
+from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.netns import Netns
 from splitbrain.workloads.echo import Echoes
 
@@ -153,6 +155,13 @@ def test_keys_are_integers_and_only_definite_errors_are_failures(code: int, rais
 def test_topologies_are_maelstroms(topology: str, neighbours: str) -> None:
     found = Settings.of({"topology": topology}).neighbours("abcde")
     assert " ".join(map("".join, found.values())) == neighbours
+
+
+def test_null_is_no_id() -> None:
+    ask = AsyncMock(return_value={"type": "generate_ok", "id": None})
+    hub: Any = SimpleNamespace(ask=ask, clients=iter(["c1"]), reject=SetupError)
+    with pytest.raises(SetupError, match="n1 answered `generate` with the id null"):
+        asyncio.run(Client(hub, "n1").generate("ids"))
 
 
 def test_a_wrong_setting_is_told_with_the_right_ones() -> None:

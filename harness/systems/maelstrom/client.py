@@ -50,7 +50,10 @@ class Client:
         return await self._ask("echo", ("echo", Any), echo=text)
 
     async def generate(self, name: str) -> Any:
-        return await self._ask("generate", ("id", Any))
+        id_ = await self._ask("generate", ("id", Any))
+        if id_ is None:  # in a history that means "no id", and the checker would pass over it
+            raise self._hub.reject(f"{self._node} answered `generate` with the id null")
+        return id_
 
     # --- Sets and registers
 
