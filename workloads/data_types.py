@@ -73,10 +73,13 @@ class Log(DataType):
     name = model = "log"
 
     def generator(self, test: Test) -> Iterator[Operation]:
-        for record in itertools.count():
-            yield Operation("append", record, self.name)
-            yield Operation("read", record // 2, self.name)
-            yield Operation("tail", None, self.name)
+        for first in itertools.count(0, 5):
+            records = range(first, first + 5)
+            # In a row, so that appends race for an offset also at a low rate.
+            yield from (Operation("append", record, self.name) for record in records)
+            for record in records:
+                yield Operation("read", record // 2, self.name)
+                yield Operation("tail", None, self.name)
 
     def probe(self) -> Operation:
         return Operation("tail", None, self.name)

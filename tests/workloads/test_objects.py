@@ -7,7 +7,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Mapping
-from itertools import islice
+from itertools import islice, pairwise
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -21,6 +21,7 @@ from splitbrain.harness.store import read_results
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.workloads._atomic import Open
 from splitbrain.workloads.bank import ACCOUNTS, BEGINNING, BankClient
+from splitbrain.workloads.data_types import Log
 from splitbrain.workloads.queue import Queue
 
 
@@ -64,6 +65,12 @@ def test_the_queue_of_a_long_run_can_be_drained_in_the_final_phase() -> None:
     operations: Any = Queue().generator(test)
     an_hour = Counter(operation.f for operation in islice(operations, 36_000))
     assert 0 < (an_hour["enqueue"] - an_hour["dequeue"]) / test.rate < FINAL_TIMEOUT
+
+
+def test_most_appends_to_a_log_can_race_with_the_next_one() -> None:
+    test: Any = None
+    functions = [operation.f for operation in islice(Log().generator(test), 300)]
+    assert list(pairwise(functions)).count(("append", "append")) > functions.count("append") / 2
 
 
 class Database:
