@@ -40,10 +40,15 @@ _NAMING_A_KEY = (
     "count",
     "generate",
     "apply",
+    "nearest",
+    "send",
+    "poll",
+    "commit_offset",
+    "committed_offset",
 )
 """The methods of clients (`harness.systems.clients`) whose first argument is a key, or a name that others may
 have, too."""
-_NAMING_KEYS = ("scan", "read_all", "write_all", "events")
+_NAMING_KEYS = ("scan", "read_all", "write_all", "perform", "events")
 """Those that name several, or answer with them."""
 
 
@@ -83,6 +88,10 @@ class _Below:
     async def write_all(self, values: Mapping[str, Any], versions: Mapping[str, int]) -> bool:
         done: bool = await self._client.write_all(self._with(values), self._with(versions))
         return done
+
+    async def perform(self, micros: list[list[Any]]) -> list[list[Any]]:
+        done = await self._client.perform([[f, self._prefix + key, value] for f, key, value in micros])
+        return [[f, key.removeprefix(self._prefix), value] for f, key, value in done]
 
     async def events(self) -> list[str]:
         names: list[str] = await self._client.events()

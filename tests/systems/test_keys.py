@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 from typing import Any
+from unittest.mock import AsyncMock
 
 from splitbrain.harness.systems.keys import Below, legible
 
@@ -43,3 +44,14 @@ def test_a_value_that_is_no_json_is_the_text_that_it_is() -> None:
     shown = [legible(base64.b64encode(value).decode()) for value in values]
     assert shown == [{"a": 1}, "not JSON", "\\xff", ""]
     assert legible(None) == ""
+
+
+def test_logs_and_whole_transactions_are_below_the_prefix_too() -> None:
+    store = AsyncMock()
+    client = Below("run/", store)
+    for name in ("send", "poll", "commit_offset", "committed_offset", "nearest"):
+        asyncio.run(getattr(client, name)("1"))
+        getattr(store, name).assert_awaited_once_with("run/1")
+    store.perform.return_value = [["r", "run/t0", 5]]
+    assert asyncio.run(client.perform([["r", "t0", None]])) == [["r", "t0", 5]]
+    store.perform.assert_awaited_once_with([["r", "run/t0", None]])
