@@ -19,7 +19,8 @@ Does not verify
 Crashed operations
     A crashed acquire may have got the lock, but nobody believes so: it says nothing. A crashed release ends
     what its process believes; one that failed does not: it has not happened. A crashed use may have been
-    accepted, or not: it says nothing.
+    accepted, or not: it says nothing. With `free_seconds` and no lease, the system has to take back a lock
+    that its holder gives up: a failed release and a crashed use end the hold, too.
 Algorithm and source
     Sweeps over the holds in the order of their beginnings. M. Kleppmann, "How to do distributed locking",
     2016, for what fencing is for.
@@ -68,8 +69,9 @@ class Locks:
         operations = history.operations
         concerned = np.array([f in ("acquire", "release", "use", "observe") for f in history.fs], np.bool_)
         rows = np.flatnonzero(concerned[operations.f])
+        reclaimed = self.free_seconds is not None and self.lease_seconds is None
         locks = [
-            _Lock(history, rows[operations.key[rows] == key], self.lease_seconds)
+            _Lock(history, rows[operations.key[rows] == key], self.lease_seconds, reclaimed)
             for key in np.unique(operations.key[rows]).tolist()
         ]
         holds = sum(len(lock.acquire) for lock in locks)
@@ -133,7 +135,7 @@ def _serves_since_ns(history: History) -> int | None:
 class _Lock:
     """One lock. Rows are positions in `History.operations`."""
 
-    def __init__(self, history: History, rows: _Ints, lease_seconds: float | None) -> None:
+    def __init__(self, history: History, rows: _Ints, lease_seconds: float | None, reclaimed: bool) -> None:
         self.history = history
         operations = history.operations
         f = [history.fs[code] for code in operations.f[rows].tolist()]
@@ -146,6 +148,8 @@ class _Lock:
             rows.tolist(), f, ok.tolist(), happened.tolist(), operations.process[rows].tolist(), strict=True
         ):
             acquires, releases = name == "acquire" and done, name == "release" and maybe
+            if reclaimed:
+                releases = name == "release" or (name == "use" and maybe and not done)
             if process in held and (releases or (acquires and lease_seconds is not None)):
                 hold = held.pop(process)
                 # Who renews it still has the old hold until the new one begins.

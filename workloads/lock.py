@@ -23,6 +23,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
 from splitbrain.harness.interpreter import Client
+from splitbrain.harness.systems.clients import Disconnected, Refused
 from splitbrain.harness.test import Checker, Test, Workload
 from splitbrain.harness.worlds import Cluster
 
@@ -38,6 +39,8 @@ READS = 0.2
 """Share of the operations of who holds nothing: a node where others have all locks serves all the same."""
 TRIES = 12
 """Operations of each client at the end: enough to get a lock, use it and free it."""
+NEVER_LATE_SECONDS = 3600.0
+"""Longer than an operation's timeout."""
 
 
 class Lock(Workload):
@@ -80,6 +83,10 @@ class Mutex(Lock):
 
     name = "mutex"
 
+    def waits(self, operation: Operation) -> float:
+        # The run closes a client whose answer is late. Its lock would end, but its hold would last for ever.
+        return NEVER_LATE_SECONDS if operation.f in ("acquire", "use") else 0.0
+
     def checkers(self, test: Test) -> Sequence[Checker]:
         return (
             Locks(free_seconds=FREE_SECONDS),
@@ -104,7 +111,10 @@ class LockClient:
                 await self._kv.use(key, operation.value)
                 return operation.value
             case "release":
-                await self._kv.release(key)
+                try:
+                    await self._kv.release(key)
+                except Refused as error:  # it is not tried again, and an open session would keep the lock
+                    raise Disconnected(str(error)) from error
                 return None
             case "read":
                 return await self._kv.read(key)

@@ -155,6 +155,14 @@ def test_a_lock_that_nobody_can_still_have_is_free(recorded: Recorded) -> None:
     assert "although for 3.5 s nobody had acquired it" in verdict.summary
 
 
+@pytest.mark.parametrize("gives_up", [release(1, 0, "fail"), use(1, 0, 1, "info")])
+def test_a_lock_that_its_holder_gave_up_may_be_taken_back(recorded: Recorded, gives_up: Rows) -> None:
+    checker = Locks(free_seconds=3)
+    assert checker.check(recorded(*acquire(0, 0), *gives_up, *acquire(4, 1))).valid == "valid"
+    assert checker.check(recorded(*acquire(0, 0), *acquire(0.5, 1), *gives_up)).valid == "invalid"
+    assert checker.check(recorded(*acquire(0, 0), *use(1, 0, 1, "fail"), *acquire(4, 1))).valid == "invalid"
+
+
 def test_without_a_hold_or_without_a_token_nobody_knows(recorded: Recorded) -> None:
     assert Locks().check(recorded(*acquire(0, 0, outcome="fail"))).valid == "unknown"
     assert Locks(fencing=True).check(recorded(*acquire(0, 0), *release(1, 0))).valid == "unknown"

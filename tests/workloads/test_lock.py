@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
 
 from splitbrain.checkers.locks import Locks
 from splitbrain.harness import generator as gen
+from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import simulate
 from splitbrain.harness.history import Op
-from splitbrain.harness.simulation.scenario import Simulated, simulate_seed
+from splitbrain.harness.simulation.scenario import Scenario, Simulated, simulate_seed
 from splitbrain.harness.simulation.sweep import Plan
+from splitbrain.harness.systems.clients import Disconnected, Refused
 from splitbrain.harness.systems.consul_client import ConsulKV
-from splitbrain.workloads.lock import USES_MAX, Operations
+from splitbrain.workloads.lock import USES_MAX, LockClient, Mutex, Operations
 
 
 def test_who_has_a_lock_uses_it_and_frees_it() -> None:
@@ -48,6 +52,17 @@ def test_who_has_a_lock_uses_it_and_frees_it() -> None:
 def run() -> Simulated:
     plan = Plan(workloads=("lock",), nemesis="partition", nodes=3, servers=3, rate=20.0, time_limit=8.0)
     return simulate_seed(plan.record("lock", 1))
+
+
+@pytest.mark.parametrize("f", ["acquire", "use"])
+def test_the_holder_of_a_mutex_is_not_replaced_while_its_answer_may_still_come(f: str) -> None:
+    assert Mutex().waits(Operation(f)) > Scenario(workload="mutex", time_limit=1.0).operation_timeout
+
+
+def test_a_client_whose_release_is_refused_is_closed() -> None:
+    client = LockClient(AsyncMock(release=AsyncMock(side_effect=Refused("down"))))
+    with pytest.raises(Disconnected, match="down"):
+        asyncio.run(client.invoke(Operation("release", key="l0")))
 
 
 def test_sessions_exclude_nobody_for_sure_and_tokens_do(monkeypatch: pytest.MonkeyPatch) -> None:
