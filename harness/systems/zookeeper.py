@@ -64,7 +64,8 @@ class ZooKeeper(System):
                 "Writes are linearizable, and so are reads after a sync, unless two servers both believe "
                 "that they lead",
                 INTERNALS,
-                given=False,
+                "consistent-prefix",
+                given=synced,
             )
         else:
             sentence = (
