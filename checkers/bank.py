@@ -9,7 +9,8 @@ Verifies
 Does not verify
     that a transfer happened, nor that it was refused rightly; what money is where, if the total is right;
     freshness: a read may be of any time. A history without a successful read is unknown, and so is one of
-    which a total is off by no more than doubles round (`checkers._fractions`).
+    which a total is off by no more than doubles round (`checkers._fractions`). So is a history whose reads
+    show none of its many transfers: a store that drops every write keeps its total, too.
 Algorithm and source
     Jepsen's `tests/bank`, in elle-cli's variant: accounts and total are those of the first read if they are
     not given.
@@ -19,7 +20,7 @@ Complexity
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 from typing import Any
@@ -30,6 +31,8 @@ from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
 EVIDENCE_MAX = 5
+UNSEEN_MAX = 20
+"""Transfers that may go unseen, because they cancel out or reads are stale."""
 _ROUNDED = "Rounded"
 """No error, but doubt."""
 
@@ -92,6 +95,12 @@ class Bank:
                 f"Not decided: {_words.who(history, row)} {what}, and {len(rounded)} of {len(reads)} reads "
                 "are off by so little that rounding may explain it. Use whole numbers, such as cents."
             )
+        elif (unseen := _unseen(history, reads)) > UNSEEN_MAX:
+            valid = "unknown"
+            summary = (
+                f"Nothing was tested: all {len(reads)} reads show the same balances, although {unseen} "
+                "transfers were acknowledged. Check that the client commits."
+            )
         return Verdict(
             checker=self.name,
             valid=valid,
@@ -124,6 +133,15 @@ class Bank:
         if not self.negative_balances and (below := min(numbers, default=0)) < 0:
             return "Negative balance", f"read a balance of {below}"
         return None
+
+
+def _unseen(history: History, reads: Sequence[tuple[int, Any]]) -> int:
+    """The transfers that succeeded before the last read began, if all reads are equal; else 0."""
+    if any(balances != reads[0][1] for _, balances in reads):
+        return 0
+    operations, rows = history.operations, [row for row, _ in reads]
+    earlier = (operations.outcome == OK) & (operations.complete < operations.invoke[rows].max())
+    return int(earlier.sum() - earlier[rows].sum())
 
 
 def _functions(history: History) -> set[str]:

@@ -22,6 +22,20 @@ def test_every_read_sees_all_of_the_money(recorded: Record) -> None:
     assert verdict.summary == "All 2 reads sum to 10."
 
 
+@pytest.mark.parametrize(("transfers", "valid"), [(2, "valid"), (30, "unknown")])
+def test_a_store_that_drops_every_transfer_does_not_pass(
+    recorded: Record, transfers: int, valid: str
+) -> None:
+    move = {"from": "a", "to": "b", "amount": 1}
+    moves = [
+        (2 + n + at, 1, kind, "transfer", move)
+        for n in range(transfers)
+        for at, kind in ((0, "invoke"), (0.1, "ok"))
+    ]
+    history = recorded(*read(1, 0, {"a": 60, "b": 40}), *moves, *read(40, 0, {"a": 60, "b": 40}))
+    assert Bank().check(history).valid == valid
+
+
 def test_a_read_that_sees_a_transfer_in_part_has_the_wrong_total(recorded: Record) -> None:
     verdict = Bank().check(recorded(*read(1, 0, {"a": 6, "b": 4}), *read(2, 3, {"a": 3, "b": 4})))
     assert verdict.valid == "invalid"
