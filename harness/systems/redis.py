@@ -26,6 +26,7 @@ with suppress(ImportError):  # `missing` tells
 
 SENTINELS = "Redis documentation, High availability with Redis Sentinel"
 WAIT = "Redis documentation, WAIT"
+PERSISTENCE = "Redis documentation, Redis persistence"
 
 SERVER = "protected-mode no\nappendonly yes\nrepl-diskless-sync-delay 0\n"
 SENTINEL = """protected-mode no
@@ -60,6 +61,9 @@ class Redis(System):
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         source = WAIT if waits(options) else SENTINELS
+        if len(options.nodes) == 1 and (options.extra or {}).get("appendfsync") == "always":
+            alone = Promise("One server that syncs every write is linearizable", PERSISTENCE, "linearizable")
+            return dict.fromkeys(("register", "set", "counter", "ids", *COLLECTIONS), alone)
         return {
             "register": Promise("Single keys are linearizable", source, given=False),
             "set": Promise("An acknowledged write survives a failover", source, given=False),

@@ -22,7 +22,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
-from splitbrain.harness.systems.redis import RedisKV
+from splitbrain.harness.systems.redis import Redis, RedisKV
 from splitbrain.workloads.data_types import CollectionClient, Log, MutableSet, PriorityQueue, Stack
 
 redis = pytest.importorskip("redis")
@@ -145,3 +145,14 @@ def test_collections_are_linearizable_unless_data_is_lost(workload: Any, flushed
     kv.close()
     verdict = Linearizable(workload.model).check(History(events))
     assert verdict.valid == ("invalid" if flushed else "valid"), verdict.summary
+
+
+@pytest.mark.parametrize(
+    ("nodes", "sync", "given"), [(1, "always", True), (1, "everysec", False), (3, "always", False)]
+)
+def test_only_one_server_that_always_syncs_promises_to_lose_nothing(
+    nodes: int, sync: str, given: bool
+) -> None:
+    """A loss there was `allowed`."""
+    options = Options(nodes=("n1", "n2", "n3")[:nodes], servers=nodes, extra={"appendfsync": sync})
+    assert Redis().promises(options)["set"].given is given
