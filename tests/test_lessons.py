@@ -10,6 +10,7 @@ import pytest
 
 from splitbrain.harness import protocol, store
 from splitbrain.harness.cli import main
+from splitbrain.harness.report.words import headline
 
 ROOT = Path(__file__).parents[1]
 COMMANDS = re.findall(
@@ -36,6 +37,18 @@ def test_a_lesson_ends_as_it_says(
     assert summary in lesson(COMMANDS[number], tmp_path, monkeypatch)[0]
 
 
+def test_the_message_that_breaks_a_promise_is_shown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    _, steps = lesson(COMMANDS[4], tmp_path, monkeypatch)
+    assert ("n3", "n1", "You have my vote in term 3.") in [(one.node, one.to, one.says) for one in steps]
+
+
+def test_the_headline_of_a_gossip_failure_has_no_remains_of_the_summary(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lesson(COMMANDS[5], tmp_path, monkeypatch)
+    assert headline(store.read_results(tmp_path / "latest"))[2] == "The evidence is below."
+
+
 def test_two_servers_stand_against_each_other(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     _, steps = lesson(COMMANDS[1], tmp_path, monkeypatch)
     standing = {(step.term, step.node) for step in steps if step.role == "candidate" and step.at > 0}
@@ -44,7 +57,7 @@ def test_two_servers_stand_against_each_other(tmp_path: Path, monkeypatch: pytes
 
 @pytest.mark.nightly
 @pytest.mark.parametrize(
-    ("number", "summary"), [(0, "Linearizable"), (2, "Linearizable"), (5, "n2 saw n1 failed")]
+    ("number", "summary"), [(0, "Linearizable"), (2, "Linearizable"), (5, "saw n3 failed")]
 )
 def test_the_longer_lessons_do_so_too(
     number: int, summary: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

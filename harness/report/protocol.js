@@ -3,10 +3,10 @@
 //
 // Moments have their order and not their distances: much happens in a millisecond, and then nothing for a second.
 // Only what is near the step that is looked at is drawn.
-window.drawProtocol = ({nodes, steps, faults, broken, evidence, messages, looked_into: lookedInto}) => {
+window.drawProtocol = ({nodes, steps, faults, broken, why, evidence, messages, looked_into: lookedInto}) => {
   const $ = (selector) => document.querySelector(`#protocol ${selector}`);
   const SVG = "http://www.w3.org/2000/svg";
-  const LANE = 58, LEFT = 64, TERMS = 8, BAR = 15;
+  const LANE = innerWidth < 640 ? 44 : 58, LEFT = 64, TERMS = 8, BAR = 15;
   const UNDER_WAY = 0.3;  // seconds: what was sent so shortly before the end may not have been lost
   const BAND = {leader: 20, candidate: 12, "pre-candidate": 8, follower: 4};
   const BELIEF = {joined: "alive", cleared: "alive", updated: "alive"};
@@ -22,7 +22,13 @@ window.drawProtocol = ({nodes, steps, faults, broken, evidence, messages, looked
     raft: (step) => step.role || step.ended || step.about === "vote" || step.about === "log",
     gossip: (step) => step.member || step.ended || step.about === "gossip",
   };
+  const LEGENDS = {
+    raft: `A band is a server, in the colour of its term: thick if it leads, thin if it follows.${lookedInto
+      ? " A box is a log entry: its term is inside, its index on top. It has a frame once the server knows that it is committed." : ""}`,
+    gossip: "Each row of the table shows what one member believes of the others.",
+  };
   let shown, moments, places, at = 0;  // of the view: steps, their times in order, where these are drawn
+  let tale = [];  // the story's events
 
   // Faults that last at the same time are written below each other. Returns how many such rows there are.
   function rows() {
@@ -54,12 +60,14 @@ window.drawProtocol = ({nodes, steps, faults, broken, evidence, messages, looked
   const inFault = (step) => messages && faults.some((fault) => fault.start <= step.at && step.at <= fault.end);
   const fate = (step) => step.arrived !== undefined ? "arrived" : step.at > end - UNDER_WAY && !inFault(step) ? "under way" : "lost";
   const time = (seconds) => `${seconds.toFixed(3)} s`;
+  const shortened = (text, room) => text.length <= room ? text : room < 4 ? "" : `${text.slice(0, room - 1)}…`;
   const termClass = (term) => `term term-${term % TERMS}`;
 
   // --- where things are
 
   function choose(view) {
-    const before = shown?.[at]?.at ?? broken ?? (messages ? 0 : Infinity);
+    const before = shown?.[at]?.at;
+    if (!messages) $(".hint span").textContent = LEGENDS[view];
     shown = messages ? matching(view) : steps.filter(views[view]);
     if (!shown.length) {
       $("output").textContent = messages ? "No message has these words." : "Nothing of this protocol is known.";
@@ -78,7 +86,15 @@ window.drawProtocol = ({nodes, steps, faults, broken, evidence, messages, looked
     }
     $("[type=range]").max = Math.max(shown.length - 1, 0);
     story();
-    go(stepAt(before, before === broken));
+    const opening = before === undefined && mainEvent(view);
+    if (opening) tell(opening); else go(stepAt(before ?? (messages ? 0 : Infinity)));
+  }
+
+  // What a reader should see first. Gossip is judged long after the mistake, when nothing is left to see.
+  function mainEvent(view) {
+    const first = (has) => tale.find((event) => event.at >= 0 && has(event));
+    return (view === "gossip" && first((event) => event.mistake)) || tale.find((event) => event.tone === "broken")
+      || first((event) => event.rare) || first((event) => event.why);
   }
 
   // The last step up to a time. The history's events are answers that have reached their clients.
@@ -132,7 +148,7 @@ window.drawProtocol = ({nodes, steps, faults, broken, evidence, messages, looked
       const y = fault.row * BAR, wide = to - from, fill = fault.colour;
       shade.append(make("title", {}, fault.text), make("rect", {x: from, y, width: wide, height: height - y, fill}));
       shade.append(make("rect", {x: from, y, width: wide, height: BAR - 2, fill, class: "bar"}));
-      shade.append(make("text", {x: from + 5, y: y + 10}, fault.text.slice(0, Math.floor((wide - 8) / 6.8))));
+      shade.append(make("text", {x: from + 5, y: y + 10}, shortened(fault.text, Math.floor((wide - 8) / 6.8))));
       parts.push(shade);
     }
     for (const node of lanes) parts.push(make("line", {class: "row", x1: LEFT, x2: width, y1: lane.get(node), y2: lane.get(node)}));
@@ -190,7 +206,7 @@ window.drawProtocol = ({nodes, steps, faults, broken, evidence, messages, looked
   function label(text, [x1, y1], [x2, y2]) {
     const turn = `translate(${(x1 + x2) / 2} ${(y1 + y2) / 2}) rotate(${Math.atan2(y2 - y1, x2 - x1) * 180 / Math.PI})`;
     const room = Math.max(6, Math.floor(Math.hypot(x2 - x1, y2 - y1) / 6));
-    return make("text", {transform: turn, y: -3, "text-anchor": "middle"}, text.length > room ? `${text.slice(0, room - 1)}…` : text);
+    return make("text", {transform: turn, y: -3, "text-anchor": "middle"}, shortened(text, room));
   }
 
   // --- what is known now
@@ -204,9 +220,13 @@ window.drawProtocol = ({nodes, steps, faults, broken, evidence, messages, looked
       if (step.ended) beliefs.get(step.node)?.clear();
     }
     const table = $("tbody"), isRaft = $("[name=view]:checked").value === "raft";
-    $("thead").replaceChildren(isRaft
-      ? heads("node", "is", "term", "voted for", ...(lookedInto ? ["log: each entry by its term, framed if committed"] : []))
-      : heads("node", ...nodes.map((node) => `of ${node}`)));
+    const running = [...known.values()].filter((state) => state.role);
+    const indexes = columns(running), classOf = (index) => conflicts(running, index) ? "entries conflict" : "entries";
+    const top = isRaft
+      ? heads("node", "role", "term", "voted for", ...indexes.map((index, i) => index > indexes[i - 1] + 1 ? `…${index}` : index))
+      : heads("member", ...nodes.map((node) => `sees ${node} as`));
+    if (isRaft) indexes.forEach((index, i) => top.children[4 + i].className = classOf(index));
+    $("thead").replaceChildren(top);
     table.replaceChildren(...nodes.map((node) => {
       const row = element("tr"), state = known.get(node), head = element("th", "", node);
       head.scope = "row";
@@ -217,28 +237,48 @@ window.drawProtocol = ({nodes, steps, faults, broken, evidence, messages, looked
       }
       if (!state || state.ended) {
         const gone = element("td", "none", state ? "does not run" : "");
-        gone.colSpan = 4;
+        gone.colSpan = 3 + indexes.length;
         row.append(gone);
         return row;
       }
-      const term = element("td"), log = element("td", "entries");
+      const term = element("td"), log = logOf(state);
       term.append(element("span", termClass(state.term ?? 0), state.term ?? 0));
-      const terms = state.terms ?? [], last = state.last ?? 0;
-      if (last > terms.length) log.append(element("span", "before", `… ${last - terms.length}`));
-      terms.forEach((one, i) => {
-        const index = last - terms.length + i + 1, committed = index <= (state.commit ?? 0);
-        const cell = element("span", `${termClass(one)}${committed ? " committed" : ""}`, one);
+      row.append(element("td", state.role, state.role), term, element("td", "", state.vote ?? ""), ...indexes.map((index) => {
+        const cell = element("td", classOf(index)), one = log.get(index), committed = index <= (state.commit ?? 0);
+        if (one === undefined) {
+          cell.textContent = index <= state.last ? "…" : "";
+          return cell;
+        }
+        cell.append(element("span", `${termClass(one)}${committed ? " committed" : ""}`, one));
         cell.title = `entry ${index} of term ${one}${committed ? ", committed" : ""}`;
-        log.append(cell);
-      });
-      row.append(element("td", state.role, state.role), term, element("td", "", state.vote ?? ""), ...(lookedInto ? [log] : []));
+        return cell;
+      }));
       return row;
     }));
   }
 
+  // The terms of a server's last entries, by index.
+  const logOf = (state) => new Map((state.terms ?? []).map((term, i) => [(state.last ?? 0) - state.terms.length + i + 1, term]));
+
+  // Logs are compared by index, so each index has one column. The end of every log is shown, as far as there is room.
+  function columns(states) {
+    const room = ($(".picture").clientWidth - 220) / 34;
+    for (let each = 12; ; each--) {
+      const indexes = new Set(states.flatMap((state) => [...logOf(state).keys()].slice(-each)));
+      if (indexes.size <= room || each === 2) return [...indexes].sort((one, other) => one - other);
+    }
+  }
+
+  // Whether a leader has another entry there than a server of its term or an earlier one has committed.
+  function conflicts(states, index) {
+    const differ = (...both) => both.every((one) => logOf(one).has(index)) && logOf(both[0]).get(index) !== logOf(both[1]).get(index);
+    return states.some((leader) => leader.role === "leader"
+      && states.some((other) => other.term <= leader.term && other.commit >= index && differ(leader, other)));
+  }
+
   function transcript() {
     const first = Math.max(0, Math.min(at - NEAR, shown.length - 2 * NEAR - 1));
-    $("thead").replaceChildren(heads("sent", "way", "message"));
+    $("thead").replaceChildren(heads("sent", "from → to", "message"));
     $("tbody").replaceChildren(...shown.slice(first, first + 2 * NEAR + 1).map((step, i) => {
       const row = element("tr", first + i === at ? "chosen" : ""), lost = fate(step) === "lost";
       row.dataset.step = first + i;
@@ -257,69 +297,117 @@ window.drawProtocol = ({nodes, steps, faults, broken, evidence, messages, looked
   function words(step) {
     if (step.says) {
       const after = {
-        arrived: `It arrives ${((step.arrived - step.at) * 1000).toPrecision(2)} ms later.`,
-        lost: "It is lost.", "under way": "It is under way when everything stops.",
+        arrived: `It arrives ${Number(((step.arrived - step.at) * 1000).toPrecision(2))} ms later.`,
+        lost: "It is lost.", "under way": "The run ends before it arrives.",
       }[fate(step)];
       return `${step.node} to ${step.to}: “${step.says}” ${after}`;
     }
-    if (step.member) return `${step.node} notes of ${step.member}: ${step.believes}.`;
+    if (step.member) return `${step.node} now sees ${step.member} as ${BELIEF[step.believes] ?? step.believes}.`;
     if (step.ended) return `${step.node} ends.`;
     const log = lookedInto ? `, with ${step.last ?? 0} entries, ${step.commit ?? 0} of them committed` : "";
     return `${step.node} is ${step.role} in term ${step.term ?? 0}${log}.`;
   }
 
-  function go(to) {
+  function go(to, event) {
     if (!shown.length) return;
     at = Math.max(0, Math.min(to, shown.length - 1));
     $("[type=range]").value = at;
     $("[type=range]").setAttribute("aria-valuetext", `${time(shown[at].at)}: ${words(shown[at])}`);
-    $("output").textContent = `${time(shown[at].at)}  ${words(shown[at])}`;
+    $("output").textContent = `${time(shown[at].at)}: ${words(shown[at])}`;
+    if (event?.why) $("output").prepend(...event.why.split("\n").map((part) => element("span", "", part)));
+    for (const one of tale) one.button.ariaCurrent = one === event ? "step" : null;
     draw();
     if (messages) transcript(); else now();
   }
 
   // --- the story in short: who led, what was lost, what was done to them
 
+  function tell(event) {
+    go(stepAt(event.at, event.tone !== "done"), event);
+    $("ol").scrollLeft = event.button.offsetLeft - 40;
+  }
+
   function story() {
-    const found = faults.map((fault) => ({at: fault.start, text: fault.text, tone: "done"}));
-    const before = new Map(), standing = new Map();
+    const found = faults.map((fault) => ({at: fault.start, text: fault.text, tone: "done", why: explained(fault.text)}));
+    const before = new Map(), standing = new Map(), suspected = new Map();
+    const led = new Set(shown.filter((step) => step.role === "leader").map((step) => step.term));
+    const lastTerm = shown.reduce((most, step) => Math.max(most, step.term ?? 0), 0);
     for (const step of shown) {
       const told = faults.some((fault) => Math.abs(fault.start - step.at) < 0.05);  // that says it already
       if (step.ended && !told && step.at < end) found.push({at: step.at, text: `${step.node} ends`, tone: "done"});
-      if (step.believes === "failed") found.push({at: step.at, text: `${step.node} calls ${step.member} failed`, tone: "lost"});
+      if (step.member) found.push(...rumour(step, suspected));
       if (!step.role) continue;
       const old = before.get(step.node);
       before.set(step.node, step);
-      if (step.role === "leader" && old?.role !== "leader") found.push({at: step.at, text: `${step.node} leads term ${step.term}`, tone: termClass(step.term)});
+      if (step.role === "leader" && old?.role !== "leader") found.push({at: step.at, text: `${step.node} leads term ${step.term}`, tone: termClass(step.term),
+        why: `${step.node} has won the election of term ${step.term}.`});
       if (step.role === "candidate" && (old?.role !== "candidate" || old.term !== step.term)) {
         const rivals = standing.get(step.term) ?? [];
         standing.set(step.term, [...rivals, step.node]);
-        if (rivals.length === 1) found.push({at: step.at, text: `${rivals[0]} and ${step.node} both want to lead term ${step.term}`, tone: termClass(step.term)});
+        const both = `${rivals[0]} and ${step.node}`, split = lookedInto && !led.has(step.term) && step.term < lastTerm;
+        if (rivals.length === 1) found.push({at: step.at, tone: termClass(step.term), ...split ? {
+          text: `split vote in term ${step.term}`, rare: true,
+          why: `A split vote: ${both} both stand for election in term ${step.term}, and each votes for itself. Nobody gets a majority, so this term has no leader. Raft uses random timeouts to make that rare.`,
+        } : {text: `${both} both want to lead term ${step.term}`}});
       }
       const terms = step.terms ?? [], newest = terms[terms.length - 1 - (step.last ?? 0) + (step.commit ?? 0)];
       if (step.role === "leader" && old?.role === "leader" && step.commit > (old.commit ?? 0) && newest < step.term) {
-        found.push({at: step.at, text: `${step.node} commits entry ${step.commit} of the earlier term ${newest}`, tone: termClass(newest)});
+        found.push({at: step.at, text: `${step.node} commits entry ${step.commit} of the earlier term ${newest}`, tone: termClass(newest), mistake: true,
+          why: `The mistake: in term ${step.term}, ${step.node} committed entry ${step.commit} of term ${newest} because a majority had it. But a server whose last entry has a later term can still be elected. A leader must first get an entry of its own term onto a majority.`});
       }
       const dropped = old && overwritten(old, step);
-      if (dropped) found.push({at: step.at, text: `${step.node} drops entry ${dropped.index} of term ${dropped.term}`, tone: "lost"});
+      if (dropped) found.push({at: step.at, text: `${step.node} drops entry ${dropped.index} of term ${dropped.term}`, tone: "lost", rare: true,
+        why: `${step.node} had entry ${dropped.index} from term ${dropped.term}, and now drops it. Where two logs differ, the leader's log wins.`});
     }
     found.push(...evidence.map((one) => ({...one, tone: "lost"})));
-    if (broken !== null) found.push({at: broken, text: "the promise is broken", tone: "broken"});
-    found.sort((one, other) => one.at - other.at);
-    $("ol").replaceChildren(...found.slice(-40).map(({at: when, text, tone}) => {
-      const item = element("li"), button = element("button", tone, text);
+    const mistake = found.findLast((event) => event.mistake && event.at <= broken);
+    if (broken !== null) found.push({at: broken, text: "the promise is broken", tone: "broken", why: messages ? "" : mistake ? `${why}\n${mistake.why}` : why});
+    tale = found.sort((one, other) => one.at - other.at).slice(-40);
+    $("ol").replaceChildren(...tale.map((event) => {
+      const item = element("li"), button = event.button = element("button", event.tone, event.text);
       button.type = "button";
-      button.title = time(when);
-      button.addEventListener("click", () => go(stepAt(when, tone !== "done")));
+      button.title = time(event.at);
+      button.addEventListener("click", () => tell(event));
       item.append(button);
       return item;
     }));
   }
 
+  function explained(fault) {
+    if (fault.includes("↛")) return `${fault}. The messages in the direction of a crossed arrow are lost.`;
+    return fault.includes(" | ") ? `${fault}. No message crosses the bar.` : "";
+  }
+
+  // The events of a change of belief. `suspected` has the time since when each member is suspected by anyone.
+  function rumour({at, node, member, believes}, suspected) {
+    const since = suspected.get(member);
+    if (believes === "suspected") {
+      if (since !== undefined) return [];
+      suspected.set(member, at);
+      return [{at, text: `${node} suspects ${member}`, tone: "lost",
+        why: `${node} suspects ${member}, because a probe got no answer. If ${member} lives, it has a short time to refute that.`}];
+    }
+    suspected.delete(member);
+    if (believes === "cleared" && since !== undefined) return [{at, text: `${member} refutes`, tone: "lost", rare: true,
+      why: `${member} has refuted the suspicion: it says that it is alive, with a higher incarnation number. The higher number wins.`}];
+    if (believes !== "failed") return [];
+    const said = shown.filter((step) => step.at >= since && step.at <= at && step.says);
+    const heard = said.find((step) => step.to === member && step.arrived < at && step.says.includes(`suspects ${member}.`));
+    const answers = heard ? said.filter((step) => step.node === member && step.at > heard.arrived) : [];
+    const failed = {at, text: `${node} calls ${member} failed`, tone: "lost"};
+    if (!answers.length || said.some((step) => step.node === member && step.says.includes(`${member} is alive`))) {
+      return [{...failed, why: `${node} calls ${member} failed: no refutation has reached it in time.`}];
+    }
+    const silence = `${member} missed a probe, and heard at ${time(heard.arrived)} that it is suspected. It had to refute that by saying “I am alive” with a higher incarnation number. It sent other messages, but no refutation.`;
+    return [
+      {at: heard.arrived, text: `${member} does not refute`, tone: "lost", why: silence},
+      {...failed, mistake: true, why: `${node} calls ${member} failed, although ${member} lives.\n${silence}`},
+    ];
+  }
+
   // The first entry that a server had, and has no more.
   function overwritten(old, step) {
-    const terms = (state) => new Map((state.terms ?? []).map((term, i) => [(state.last ?? 0) - state.terms.length + i + 1, term]));
-    const had = terms(old), has = terms(step), first = (step.last ?? 0) - (step.terms?.length ?? 0) + 1;
+    const had = logOf(old), has = logOf(step), first = (step.last ?? 0) - (step.terms?.length ?? 0) + 1;
     for (const [index, term] of had) if (index >= first && has.get(index) !== term) return {index, term};
     return null;
   }
@@ -333,6 +421,12 @@ window.drawProtocol = ({nodes, steps, faults, broken, evidence, messages, looked
     const chosen = event.target.closest("[data-step]");
     if (chosen) go(Number(chosen.dataset.step));
   });
+  document.querySelector("#protocol").addEventListener("keydown", (event) => {
+    const by = {ArrowLeft: -1, ArrowRight: 1}[event.key];
+    if (!by || event.altKey || event.metaKey || !event.target.matches("button")) return;  // the others use these keys themselves
+    event.preventDefault();
+    go(at + by);
+  });
   addEventListener("resize", () => shown.length && draw());
-  choose(messages ? "" : "raft");
+  choose(messages ? "" : $("[name=view]:checked").value);
 };

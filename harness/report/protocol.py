@@ -16,6 +16,13 @@ from splitbrain.harness.verdict import Evidence
 MESSAGES_MAX = 20_000
 """More would slow the page down. The run's folder has the rest."""
 EVIDENCE_MAX = 8
+RULES = {
+    "One Vote": "A server has one vote in a term. Otherwise two candidates could both get a majority.",
+    "Election Safety": "A term has at most one leader. Two leaders could commit different entries.",
+    "Leader Completeness": "A leader must have every committed entry, since its log overwrites the others.",
+    "State Machine Safety": "All servers must apply the same entries in the same order.",
+}
+"""What the name of a violation means, for a reader who does not know Raft."""
 
 
 def picture(
@@ -39,9 +46,22 @@ def picture(
             for one in faults
         ],
         "broken": broken,
+        "why": _why(results),
         "omitted": steps[0].left_out + len(steps) - len(drawn),
         "looked_into": any(step.terms for step in steps),
     }
+
+
+def _why(results: Results | None) -> str:
+    """What is wrong at the moment when the promise breaks."""
+    if results is None:
+        return ""
+    for problem in results.problems:
+        if problem.kind == "violation":
+            what = problem.message.partition(" (seen on ")[0]
+            return f"{what}. {RULES.get(what.partition(':')[0], '')}".strip()
+    evidence = _first_evidence(results)
+    return "" if evidence is None else evidence.summary
 
 
 def _around(steps: Sequence[Step], broken: float | None) -> Sequence[Step]:

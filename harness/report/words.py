@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
@@ -91,10 +92,10 @@ def _allowed(verdict: Verdict) -> str:
 
 
 def brief(summary: str, verdicts: Iterable[Verdict]) -> str:
-    """A summary without the evidence that it cites, for where that is told anyway."""
+    """A summary without the evidence that it cites and its bounds, for where these are told anyway."""
     for verdict in verdicts:
         for one in verdict.evidence[:1]:
-            summary = summary.replace(f": {one.summary}", ".")
+            summary = re.sub(f": {re.escape(one.summary)}(; bounds: .*)?", ".", summary)
     return summary
 
 

@@ -124,7 +124,7 @@ class Steps:
             case VoteReply():
                 return (
                     "vote",
-                    f"You have my vote in term {term}." if message.granted else "Not my vote.",
+                    f"You have my vote in term {term}." if message.granted else "You do not get my vote.",
                 )
             case AppendEntries():
                 link = message.source, message.target
@@ -139,9 +139,11 @@ class Steps:
             case AppendReply():
                 link = message.source, message.target
                 if message.rejected:
-                    return "log", f"No: I am in term {term}, and my log ends otherwise."
+                    return "log", f"No: I am in term {term}, and that does not fit my log."
                 before, self._news[link] = self._news.get(link), (term, message.index)
-                return None if before == self._news[link] else ("log", f"I have all up to {message.index}.")
+                return (
+                    None if before == self._news[link] else ("log", f"I have entries up to {message.index}.")
+                )
             case InstallSnapshot():
                 return ("log", f"Here is the state after entry {message.index}.") if message.done else None
             case SnapshotReply():
@@ -239,8 +241,8 @@ class _Server(WatchedServer):
 
     def _sent(self, message: Message) -> None:
         self._show()
+        self._steps.sent(message, self._node)  # first: it may be the message that breaks a promise
         super()._sent(message)
-        self._steps.sent(message, self._node)
 
     def _show(self) -> None:
         """What a server is comes before what it says."""

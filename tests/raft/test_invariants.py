@@ -216,7 +216,9 @@ def test_a_vote_that_others_were_told_of_and_the_disk_was_not_is_seen_when_there
     core = voter(invariants)
     core.receive(RequestVote("3", "1", 2, 0, 0, False), 0)
     batch = core.take().batch
-    with pytest.raises(PropertyViolated, match="One Vote: 1 votes for 3 in term 2, where it has voted for 2"):
+    with pytest.raises(
+        PropertyViolated, match="One Vote: 1 votes for 3 in term 2, but has already voted for 2"
+    ):
         core.synced(batch, 0)
 
 

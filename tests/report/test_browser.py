@@ -15,6 +15,7 @@ from splitbrain.harness import protocol
 from splitbrain.harness.cli import main
 from splitbrain.harness.report import screenshot
 from splitbrain.harness.verdict import Evidence
+from tests.test_lessons import COMMANDS
 
 OPENED_SECONDS_MAX = 1.0
 """The issue of speed: until verdict and evidence are painted and the page is loaded."""
@@ -421,9 +422,38 @@ def test_figure_8_is_told_on_a_narrow_screen_and_by_keyboard(chromium: Any, tmp_
     story = texts(chromium, ".story button")
     assert any("of the earlier term" in one for one in story) and "the promise is broken" in story
     last = texts(chromium, "output")
+    assert "A leader must have every committed entry" in last[0] and "The mistake: in term 5, n2" in last[0]
+    assert texts(chromium, ".conflict") == ["12", "4", "2", "2"]
+    assert chromium.execute_script(
+        "const box = (part) => document.querySelector(`#protocol ${part}`).getBoundingClientRect();"
+        "return box('table').bottom - box('h2').top <= innerHeight"
+    )
+    chromium.find_element("css selector", "#protocol .story [aria-current]").send_keys(Keys.LEFT)
+    assert not texts(chromium, ".story [aria-current]") and texts(chromium, "output") != last
+    last = texts(chromium, "output")
     chromium.find_element("css selector", "#protocol [type=range]").send_keys(Keys.HOME)
     assert texts(chromium, "output") != last
     assert chromium.execute_script("return document.documentElement.scrollWidth <= innerWidth")
+    assert not screenshot.console(chromium)
+
+
+@pytest.mark.parametrize(
+    ("number", "without", "event", "caption"),
+    [
+        (1, "", "split vote in term 5", "each votes for itself"),
+        (4, "", "the promise is broken", "n3 to n1: “You have my vote in term 3.”"),
+        (5, "", "n1 calls n3 failed", "It sent other messages, but no refutation."),
+        (5, "--bug=NeverRefutes", "n3 refutes", "n3 is alive (incarnation 2)"),
+    ],
+    ids=["a split vote", "a vote given twice", "a missing refutation", "a refutation"],
+)
+def test_a_lesson_opens_at_its_point(
+    number: int, without: str, event: str, caption: str, chromium: Any, tmp_path: Path
+) -> None:
+    main([*(word for word in COMMANDS[number].split() if word != without), f"--store={tmp_path}"])
+    screenshot.show(chromium, tmp_path / "latest" / "report.html")
+    assert texts(chromium, ".story [aria-current]") == [event]
+    assert caption in texts(chromium, "output")[0]
     assert not screenshot.console(chromium)
 
 

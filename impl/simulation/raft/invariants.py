@@ -278,7 +278,7 @@ class RaftInvariants:
         if known != candidate:
             raise self._violated(
                 "One Vote",
-                f"{server} votes for {candidate} in term {term}, where it has voted for {known}",
+                f"{server} votes for {candidate} in term {term}, but has already voted for {known}",
                 servers=(server, known, candidate),
                 term=term,
                 expected=known,
@@ -536,8 +536,9 @@ class RaftInvariants:
         if term != committed.term:
             raise self._violated(
                 "Leader Completeness",
-                f"{core.id} leads term {core.term} without the entry {index} of term {committed.term}, which "
-                f"{committed.server} has committed: it has {f'one of term {term}' if term else 'none'}",
+                f"{core.id} leads term {core.term} without entry {index} of term {committed.term}, which "
+                f"{committed.server} has committed. {core.id} has "
+                f"{f'an entry of term {term}' if term else 'no entry'} there",
                 servers=(committed.server, core.id),
                 term=core.term,
                 index=index,
