@@ -467,7 +467,7 @@ class _Run:
             if silent:
                 what = f"no operation succeeded on {', '.join(sorted(silent))}"
                 if self.served < healed:
-                    what = f"no node served after {self.served / 1e9:.0f} s: {what}"
+                    what = f"all nodes stopped serving at {self.served / 1e9:.0f} s: {what}"
                 self._not_recovered(what, healed, recorder)
             elif not settling.done():
                 self._not_recovered(f"{test.system.name} did not settle", healed, recorder)

@@ -87,7 +87,7 @@ async def _present_leader(environment: Environment) -> tuple[str, dict[str, Any]
         pass
     possible = servers(environment)
     running = [node for node in possible if cluster.running(node)]
-    why = "no leader was known" if named else "the system's adapter has no `leader`"
+    why = "no leader was known" if named else "the adapter names no leader"
     return environment.random.choice(running or possible), {"note": f"{why}; another node was taken"}
 
 

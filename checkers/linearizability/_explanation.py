@@ -256,13 +256,13 @@ class ByZones:
                 kind, note = "Lost write", f" (nobody ever read {self._written(new_writer)})"
         gap = (self.history.time[columns.start[s_a]] - self.history.time[columns.finish[f_b]]) / 1e9
         since = f"{gap:.3f} s before that began, " if gap > 0 else "before that began, "
-        summary = f"{self._say(s_a)}, but {since}{self._say(f_b)}{note}; "
+        summary = f"{self._say(s_a)}, but {since}{self._say(f_b)}{note}. "
         if f_a < 0:
             made = "is" if columns.observed[s_a] == self.key else "was made from"
-            summary += f"{old} {made} the initial value."
+            summary += f"And {old} {made} the initial value."
         else:
             summary += (
-                f"and {old} is the older value: {self._say(f_a)}, which was over before {self._say(s_b)}."
+                f"And {old} is the older value: {self._say(f_a)}. That was over before {self._say(s_b)}."
             )
         return kind, summary, [s_a, *self._writer_of(s_a), f_a, new_writer, f_b, s_b]
 

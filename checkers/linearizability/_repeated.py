@@ -55,14 +55,14 @@ def evidence(history: History, key: int, rows: Ints, found: Stale, initial: Any)
     gap = (time[operations.invoke[read]] - time[operations.complete[replaced]]) / 1e9
     shown = _words.value_text(history.results(operations.take(np.array([read])))[0])
     summary = f"{_words.describe(history, read)}, but {gap:.3f} s before that began, "
-    summary += f"{_words.describe(history, replaced)}; "
+    summary += f"{_words.describe(history, replaced)}. "
     named = [replaced, read]
     if found.writer >= 0:
         writer = int(rows[found.writer])
         named = [writer, *named]
-        summary += f"and {shown} is the older value: {_words.describe(history, writer)}."
+        summary += f"And {shown} is the older value: {_words.describe(history, writer)}."
     else:
-        summary += f"{shown} is the initial value."
+        summary += f"And {shown} is the initial value."
     name = history.keys[key]
     where = "" if name is None else f" on key {name}"
     return Evidence(

@@ -108,12 +108,13 @@ class Gossip:
                     if status in SEEN_ALIVE or target in reported:
                         continue
                     reported.add(target)
-                    others = f" and {len(component) - 2} more" if len(component) > 2 else ""
+                    who = f"They and {len(component) - 2} more" if len(component) > 2 else "The two"
+                    lasted = (sample.begin_ns - stretch.begin_ns) / 1e9
                     found.add(
                         "accuracy",
-                        f"{observer} saw {target} {status} at {_at(sample)}, although it was running and the "
-                        f"two{others} had reached each other undisturbed since {_seconds(stretch.begin_ns)}, "
-                        f"{(sample.begin_ns - stretch.begin_ns) / 1e9:.1f} s before",
+                        f"{observer} saw {target} {status} at {_at(sample)}, although {target} was running. "
+                        f"{who} had been connected without a fault for {lasted:.1f} s, "
+                        f"since {_seconds(stretch.begin_ns)}",
                         sample.events,
                         observer,
                         target,

@@ -35,7 +35,7 @@ Shapes = Sequence[tuple[Mapping[str, Any], Sequence[Link]]]
 def shaped_by() -> str:
     """What shapes links on bridges here, and why not the best. Only for a network that is nobody else's."""
     missing = netem.missing()
-    return "netem" if missing is None else f"a switch of ours, since {missing}"
+    return "netem" if missing is None else f"splitbrain's own switch, since {missing}"
 
 
 class Port(NamedTuple):

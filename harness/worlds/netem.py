@@ -41,7 +41,7 @@ def missing() -> str | None:
     """Why links cannot be shaped by it here; None if they can. It is tried out on the loopback interface of
     this network, which is to be nobody else's."""
     if shutil.which("tc") is None:
-        return "tc is not installed, of the package iproute2"
+        return "tc (package iproute2) is not installed"
     return None if works("lo") else "the kernel has no netem"
 
 

@@ -52,8 +52,8 @@ def test_a_stale_read_is_called_one_with_who_where_and_when(recorded: Recorded) 
     verdict = invalid(history, "Stale read")
     assert verdict.evidence[0].summary == (
         "Stale read on key x: process 5 on n3 read 4 (0.400 s to 0.500 s), but 0.100 s before that began, "
-        "process 1 on n1 wrote 7 (0.200 s to 0.300 s); and 4 is the older value: process 3 on n2 wrote 4 "
-        "(0.000 s to 0.100 s), which was over before process 1 on n1 wrote 7 (0.200 s to 0.300 s)."
+        "process 1 on n1 wrote 7 (0.200 s to 0.300 s). And 4 is the older value: process 3 on n2 wrote 4 "
+        "(0.000 s to 0.100 s). That was over before process 1 on n1 wrote 7 (0.200 s to 0.300 s)."
     )
     assert verdict.evidence[0].operations == [0, 1, 2, 3, 4, 5]
     assert verdict.evidence[0].key == "x"
@@ -189,7 +189,7 @@ def test_a_read_of_a_value_that_was_written_often_is_stale_if_all_of_its_writers
     rows[-1] = (19.3, 1, "ok", "read", 0)
     verdict = invalid(recorded(*rows), "Stale read")
     assert "process 1 read 0 (19.200 s to 19.300 s), but 0.100 s before that began, " in verdict.summary
-    assert "; and 0 is the older value: process 0 wrote 0 (18.000 s to 18.100 s)." in verdict.summary
+    assert ". And 0 is the older value: process 0 wrote 0 (18.000 s to 18.100 s)." in verdict.summary
 
 
 def test_a_read_of_nothing_is_stale_once_something_was_written_though_it_is_deleted_later(

@@ -512,7 +512,7 @@ def test_that_no_node_serves_any_more_is_told_with_its_time(bench: Bench) -> Non
     bench.change(system=Quick(), nemesis=faulty(kill, Operation("damage", time=int(0.1e9))))
     bench.workload.perform = serve
     result, _ = bench.drive()
-    assert "no node served after 0 s: no operation succeeded on n1, n2" in result.problems[0].message
+    assert "all nodes stopped serving at 0 s: no operation succeeded on n1, n2" in result.problems[0].message
 
 
 # --- How it is stopped

@@ -38,6 +38,7 @@ import asyncio
 import importlib
 import importlib.util
 import random
+import shlex
 import sys
 from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
@@ -176,7 +177,10 @@ def started_by(argv: Sequence[str]) -> Callable[[], Program]:
         path = Path(argv[1]).absolute()
         package, arguments, module = None, argv[2:], partial(_by_path, path)
     else:
-        raise SetupError(f"the sim world starts `python -m MODULE` and `python FILE.py`, not {list(argv)!r}")
+        raise SetupError(
+            "the sim world starts `python -m MODULE` and `python FILE.py`, and nothing else. "
+            f"This command needs --world=netns: {shlex.join(argv)}"
+        )
     code = _compiled(path)
     if "program" in code.co_names:  # is assigned to, or at least spoken of
         try:
