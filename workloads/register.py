@@ -32,6 +32,9 @@ from splitbrain.harness.worlds import Cluster
 
 KEYS_AT_A_TIME = 3
 OPERATIONS_PER_KEY = 250
+OUTAGE = 20
+"""So many operations in a row without a success keep a key in use. Otherwise a long outage would use up all
+keys that hold a value, and nobody would notice if the system came back empty."""
 WRITES = 0.6
 """Share of what the writing clients do; the rest are compare-and-sets."""
 
@@ -124,6 +127,14 @@ class _Slot(msgspec.Struct, frozen=True):
     """The value before `seen`, deletions left out."""
     home: str = ""
     """How its key begins, and that of whatever comes after it."""
+    succeeded: int = 0
+    """How many operations had begun at the last success."""
+
+    @property
+    def used_up(self) -> bool:
+        if self.mortal:
+            return self.begun >= OPERATIONS_PER_MORTAL_KEY
+        return self.begun >= OPERATIONS_PER_KEY and self.begun - self.succeeded < OUTAGE
 
     def shown(self, value: int | None) -> _Slot:
         if value == self.seen:
@@ -182,7 +193,7 @@ class Operations(msgspec.Struct, frozen=True):
             return PENDING
         slot = msgspec.structs.replace(slot, begun=slot.begun + 1)
         keys = self.keys
-        if slot.begun >= (OPERATIONS_PER_MORTAL_KEY if slot.mortal else OPERATIONS_PER_KEY):
+        if slot.used_up:
             slot, keys = slot.next(keys), keys + 1
         slots = (*self.slots[:number], slot, *self.slots[number + 1 :])
         return operation, Operations(slots, keys, values, self.compares)
@@ -198,6 +209,7 @@ class Operations(msgspec.Struct, frozen=True):
         for number, slot in enumerate(self.slots):
             if slot.key == event.key:
                 slot = slot.shown(event.value[1] if event.f == "cas" else event.value)
+                slot = msgspec.structs.replace(slot, succeeded=slot.begun)
                 slots = (*self.slots[:number], slot, *self.slots[number + 1 :])
                 return msgspec.structs.replace(self, slots=slots)
         return self

@@ -58,6 +58,17 @@ def test_one_key_of_three_is_deleted_and_has_a_short_life() -> None:
     assert len({op.key for op in begun} - deleted) > 5
 
 
+def test_a_key_outlives_an_outage_so_that_its_loss_can_be_seen() -> None:
+    calls = iter(range(3000))
+
+    def down_for_long(invoked: Op, values: dict[str, Any]) -> str | None:
+        return "connection refused" if 100 <= next(calls) < 2500 else done(invoked, values)
+
+    keys = [op.key for op in served(down_for_long) if op.type != "invoke"]
+    assert {"r0", "r1"} <= set(keys[2500:])
+    assert not {"r0", "r1"} & set(keys[2900:])
+
+
 def test_what_was_there_before_a_deletion_is_expected_after_it() -> None:
     """A store that gives a version twice takes it for what is there now."""
     deleted: dict[Any, set[int]] = {}
