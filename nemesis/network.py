@@ -218,5 +218,5 @@ def _said(text: str) -> dict[str, Any]:
         except ValueError:
             said[name.strip()] = value.strip()
     if why := fault_values.wrong("start-network", said, ()):
-        raise UnknownTarget(f"{text}: {why}")
+        raise UnknownTarget(f"{text}: {'join parameters with `+`, not `:`' if ':' in text else why}")
     return {"target": text, **said}

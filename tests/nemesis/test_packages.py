@@ -516,6 +516,7 @@ def test_what_happens_to_packets_can_be_said() -> None:
     assert value == "{'target': 'lost=0.2+links=pair', 'links': 'pair', 'lost': 0.2}"
     for said, why in (
         ("lots=0.2", "nothing of a link is called lots; there are lost, twice, "),
+        ("lost=0.1:late=0.1", "join parameters with `+`"),
         ("lost=much", "Expected `float`, got `str` - at `$.lost`"),
         ("lost=20", "lost is a probability, not 20.0"),
         ("lost=0.2+links=n1", "Invalid enum value 'n1' - at `$.links`"),
