@@ -59,6 +59,9 @@ class _Key(msgspec.Struct, frozen=True):
 
     key: str
     writes: int = 0
+    acknowledged: bool = False
+    """Whether a write succeeded. Only such a key is read after it was given up: in a long outage, empty keys
+    would crowd out all whose loss can be seen."""
 
 
 class Operations(msgspec.Struct, frozen=True):
@@ -93,13 +96,18 @@ class Operations(msgspec.Struct, frozen=True):
         return Operation("txn", transaction, None, process, context.time), after
 
     def update(self, context: Context, event: Op) -> Generator:
-        return self
+        if event.type != "ok" or event.f != "txn":
+            return self
+        written = {key for f, key, _ in event.value if f != "r"}
+        keys = tuple(_Key(one.key, one.writes, one.acknowledged or one.key in written) for one in self.keys)
+        return Operations(self.write, keys, self.made, self.retired)
 
     def _wrote(self, at: int) -> Operations:
         """The key was written once more."""
         one, made, retired = self.keys[at], self.made, self.retired
-        one = _Key(one.key, one.writes + 1)
+        one = _Key(one.key, one.writes + 1, one.acknowledged)
         if one.writes == WRITES_PER_KEY:
-            retired = (*retired, one.key)[-RETIRED:]
+            if one.acknowledged:
+                retired = (*retired, one.key)[-RETIRED:]
             one, made = _Key(f"t{made}"), made + 1
         return Operations(self.write, (*self.keys[:at], one, *self.keys[at + 1 :]), made, retired)

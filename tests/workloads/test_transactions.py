@@ -11,8 +11,8 @@ import pytest
 
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.generator.simulate import imperfect, invocations, perfect
-from splitbrain.harness.history import Op, Versioned
+from splitbrain.harness.generator.simulate import imperfect, invocations, perfect, simulate
+from splitbrain.harness.history import Op, OpType, Versioned
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.proconsul import Proconsul
@@ -66,6 +66,19 @@ def test_a_list_is_still_read_after_it_was_given_up() -> None:
                 given_up[key] = True
     assert len(given_up) > 10
     assert list(given_up.values()).count(False) <= 1
+
+
+def test_keys_with_data_are_read_after_an_outage_so_that_their_loss_can_be_seen() -> None:
+    calls = iter(range(10_000))
+
+    def down_for_long(invoked: Op) -> Op:
+        ended: OpType = "fail" if 200 <= next(calls) < 9500 else "ok"
+        return Op(0, invoked.time + 10, ended, invoked.process, invoked.f, None, invoked.value)
+
+    source = gen.clients(gen.limit(10_000, operations("append")))
+    served = [op.value for op in simulate(source, down_for_long, concurrency=CONCURRENCY) if op.type == "ok"]
+    written = {key for micros in served[:200] for f, key, _ in micros if f == "append"}
+    assert written & {key for micros in served[200:] for f, key, _ in micros if f == "r"}
 
 
 def test_it_goes_on_when_transactions_fail_and_clients_crash() -> None:
