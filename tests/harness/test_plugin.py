@@ -162,7 +162,7 @@ def test_a_system_that_does_not_come_up_fails_with_the_reason(tmp_path: Path) ->
         ("--servers=6", "--servers=6: there are only 5 nodes"),
         (
             "--system=proconsul",
-            "--system=proconsul cannot run in --world=memory: the memory world has no proc",
+            "--system=proconsul cannot run in --world=memory: the memory world and the",
         ),
     ],
 )

@@ -225,7 +225,7 @@ def test_a_state_that_contradicts_itself_is_not_restored(api: Any) -> None:
     machine.store[NODES].remove(machine.last_applied, "n1")
     archive = asyncio.run(pack(Meta(1, 1, 0), machine.view().pieces()))
     answer = api("PUT", "/v1/snapshot", archive)
-    assert (answer.status, b"on a node that is not there" in answer.body) == (500, True), answer.body
+    assert (answer.status, b"refers to a missing node" in answer.body) == (500, True), answer.body
     assert put(api, "/v1/catalog/deregister", {"Node": "n1"}) is True
 
 

@@ -100,4 +100,6 @@ def test_while_anybodys_fault_lasts_nobody_knows_what_works() -> None:
 def test_a_nemesis_that_lacks_something_says_what(tmp_path: Path) -> None:
     (tmp_path / "lacking.py").write_text("from splitbrain import Nemesis\nclass Half(Nemesis):\n  pass\n")
     done = sessions.run(str(SUITE), "--system=memory", "--nemesis=lacking:Half", cwd=tmp_path)
-    assert "nemesis 'lacking:Half' lacks start, stop: splitbrain.Nemesis says" in done.stdout + done.stderr
+    assert (
+        "nemesis 'lacking:Half' lacks start, stop: splitbrain.Nemesis documents" in done.stdout + done.stderr
+    )

@@ -185,7 +185,7 @@ def register(written: str, read: str, process: str = "0", began: str = "") -> st
         (f"{SPLITBRAIN}register", GOES_ON, "{}: valid"),
         (f"{SPLITBRAIN}register", COARSE, "{}: valid"),
         (f"{SPLITBRAIN}register", COARSER, "{}: valid"),
-        (f"{SPLITBRAIN}register", OPPOSITE, "{}: unknown: Not decided: clocks were too coarse"),
+        (f"{SPLITBRAIN}register", OPPOSITE, "{}: unknown: Not decided: the clocks were too coarse"),
         (f"{SPLITBRAIN}register", OVER, "{}: invalid: Not linearizable"),
         *(
             (f"{command}list-append", history, f"{{}}{verdict}")
