@@ -56,6 +56,14 @@ def test_no_seed_breaks_proconsul(tmp_path: Path) -> None:
     assert reached <= set(tally.reached), "a fault that is never injected proves nothing"
 
 
+@pytest.mark.parametrize("workload", ["register", "set", "session"])
+def test_stale_reads_break_no_promise(workload: str) -> None:
+    """The promise of `session` named no model, and so its reads were held to a staleness of 0 s."""
+    plan = Plan(workloads=(workload,), reads="stale", nemesis="partition", time_limit=10.0, rate=40.0)
+    run = run_seed(plan, workload, 0)
+    assert run.failure is None, run.summary
+
+
 def test_failures_are_kept_as_scenarios_that_fail_again(tmp_path: Path) -> None:
 
     plan = Plan(workloads=("register",), nemesis="none", bug="AppliesByChance", time_limit=3.0, rate=20.0)

@@ -310,7 +310,7 @@ def test_a_full_disk_of_the_engine_is_told_and_what_a_broken_build_left_is_remov
         try:
             monkeypatch.setenv("DOCKER_HOST", full.url)
             monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-            with pytest.raises(SetupError, match=r"^the disk of the Docker engine .* is full.*df tells"):
+            with pytest.raises(SetupError, match=r"^the disk of the Docker engine .* is full.*df shows"):
                 asyncio.run(Docker().open(("n1",), tmp_path))
             assert "removed image" in clean()
             assert full.docker("images", "--all", "--quiet").stdout == ""
