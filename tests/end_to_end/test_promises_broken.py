@@ -60,8 +60,12 @@ def test_etcd_loses_acknowledged_writes_by_a_power_cut_unless_it_syncs(
 @pytest.mark.nightly
 @pytest.mark.parametrize(
     "bug",
-    [one for one in real_mutants.MUTANTS if one.number in (1, 4, 16, 17, 79, 81, 82, 85)],
-    ids=lambda one: one.name,
+    [
+        # Bug 1 shows only if an election wins a race with a reboot, which a busy machine decides otherwise.
+        pytest.param(one, id=one.name, marks=[pytest.mark.alone] if one.number == 1 else [])
+        for one in real_mutants.MUTANTS
+        if one.number in (1, 4, 16, 17, 79, 81, 82, 85)
+    ],
 )
 def test_a_bug_of_proconsul_that_takes_a_harsh_fault_is_found(bug: real_mutants.Mutant) -> None:
     """Chance decides what a power cut takes, and which bit changes."""

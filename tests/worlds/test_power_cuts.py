@@ -26,7 +26,7 @@ def play(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[..., Non
             program = ["env", f"PYTHONPATH={ROOT}", sys.executable, "-m", power_cuts.__name__]
             folder = directory / scenario.__name__
             argv = [*program, str(folder), scenario.__name__, *map(str, seeds)]
-            runner.run(cluster.run("n1", argv)).check()
+            runner.run(cluster.run("n1", argv, timeout=10 + len(seeds))).check()
 
         yield play
         runner.run(cluster.close())

@@ -78,6 +78,11 @@ def await_peace(lab: Lab, seconds: float = 30) -> None:
 def test_a_harness_that_was_killed_has_stopped_and_healed_all_and_the_rest_is_removed(
     lab: Lab, free: None, line: str, seconds: float, tmp_path: Path
 ) -> None:
+    clean = [sys.executable, "-m", "splitbrain.harness.cli", "clean", "--machines"]
+    if line == "open":  # it may be killed before it notes a host on which earlier tests have left files
+        subprocess.run(
+            lab.inside([*clean, f"--hosts={lab.config}"]), cwd=ROOT, capture_output=True, check=True
+        )
     theirs = "nft add table inet splitbrains; nohup sleep 999 >/dev/null 2>&1 & echo >/var/cache/theirs"
     lab.on("web1", theirs)
     command = lab.inside([sys.executable, "-c", HARNESS, str(tmp_path), str(lab.config)])
@@ -89,13 +94,7 @@ def test_a_harness_that_was_killed_has_stopped_and_healed_all_and_the_rest_is_re
         harness.kill()
     lab.on("web1", "nft delete table inet splitbrains")
     await_peace(lab)
-    done = subprocess.run(
-        lab.inside([sys.executable, "-m", "splitbrain.harness.cli", "clean", "--machines"]),
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    done = subprocess.run(lab.inside(clean), cwd=ROOT, capture_output=True, text=True, check=False)
     if line != "open":  # else it may not have got so far
         assert "ssh: removed /var/cache/splitbrain of web1" in done.stdout, done.stderr
     left = "find /run /var/cache /var/lib -name '*splitbrain*'"
