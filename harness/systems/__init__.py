@@ -177,6 +177,9 @@ class System(Protocol):
     settings: Sequence[str] | None = ()
     """The names that `--setting` and `--upgrade-to` may set, and `start` finds in `options.extra`; None: the
     system itself says what it knows."""
+    packages: tuple[str, ...] = ()
+    """Import names of the Python packages that the system's agent needs on a node. Worlds whose nodes have
+    their own file system send these, with their dependencies."""
 
     @abstractmethod
     def promises(self, options: Options) -> Mapping[str, Promise]:

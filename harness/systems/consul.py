@@ -64,6 +64,7 @@ class Consul(Proconsul):
     """One datacenter or several of Consul agents."""
 
     name = "consul"
+    packages = ()
 
     def missing(self, options: Options) -> str | None:
         return None if options.agent else lacking({"consul": "consul, from HashiCorp's repository"}, {})
