@@ -25,7 +25,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.faults import Condition, Fault, conditions, faults, hits, meant
+from splitbrain.harness.faults import Condition, Fault, conditions, faults, hits, links_in, meant
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -34,9 +34,6 @@ FAULTS_MAX = 200
 
 _PUNCTUAL = 0.9
 """The share of its time that a fault really lasts, at least: it is done a little after it is ordered."""
-
-_STANDING = frozenset({"partition", "kill", "power", "pause"})
-"""Kinds of faults that leave those whom they spare as they were."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,8 +154,7 @@ class Faults:
     def _sides(self, fault: Fault, down: frozenset[str]) -> Iterator[tuple[str, Sequence[str]]]:
         """The nodes in the groups that the fault makes of them, by name. Who is down is in no majority."""
         value = fault.value if isinstance(fault.value, dict) else {}
-        if "cut" in value:
-            cut = frozenset((sender, receiver) for sender, receiver in value["cut"])
+        if (cut := links_in(value, "cut")) is not None:
             groups = list(Condition(0, 0, cut=cut, dead=down).components(self.nodes))
             if len(groups) == 1 and not down:
                 yield "still connected", self.nodes
@@ -175,8 +171,8 @@ class Faults:
                 [node for node in self.nodes if node not in in_majority],
             )
             return
-        hit = {*value.get("nodes", ()), *value.get("clocks", ()), value.get("leader")}
-        hit |= {node for link in value.get("links", ()) for node in link}
+        hit = {*fault.nodes, *value.get("clocks", ()), value.get("leader")}
+        hit |= {node for link in links_in(value, "links") or () for node in link}
         yield "hit", [node for node in self.nodes if node in hit]
         if spared := [node for node in self.nodes if node not in hit]:
             yield "spared", spared
@@ -201,7 +197,7 @@ class Faults:
         self, history: History, clients: _Clients, effective: Sequence[Fault]
     ) -> Evidence | None:
         """A stretch in which a majority stood, and its clients tried; None if there was none."""
-        others = [fault for fault in effective if fault.kind not in _STANDING]
+        others = [fault for fault in effective if not fault.effects.isolates]
         for condition in conditions(history):
             seconds = (condition.end_ns - condition.begin_ns) / 1e9
             if condition.whole or seconds < _PUNCTUAL * self.seconds:

@@ -33,6 +33,7 @@ from splitbrain.checkers._beginnings import told
 from splitbrain.checkers._quantiles import quantiles
 from splitbrain.checkers._registers import NotARegister
 from splitbrain.checkers._values import hashable, original
+from splitbrain.harness.faults import is_fault
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -57,7 +58,7 @@ class SetFull:
         """The time from which on no node may lag."""
         if self.converges is None:
             return None
-        changes = (op.time for op in history.ops if op.f == "add" or op.f.startswith(("start-", "stop-")))
+        changes = (op.time for op in history.ops if op.f == "add" or is_fault(op.f))
         return max(changes, default=0) + self.converges * 1e9
 
     def check(self, history: History) -> Verdict:

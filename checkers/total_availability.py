@@ -16,10 +16,9 @@ from __future__ import annotations
 import numpy as np
 
 from splitbrain.checkers import _words
+from splitbrain.harness.faults import first_beyond_links, kind_name
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Verdict
-
-_OF_LINKS = ("start-partition", "start-network")
 
 
 class TotalAvailability:
@@ -32,9 +31,9 @@ class TotalAvailability:
 
     def check(self, history: History) -> Verdict:
         operations = history.operations
-        others = [op for op, _ in history.nemesis if op.f.startswith("start-") and op.f not in _OF_LINKS]
-        end = others[0].index if others else len(history)
-        scope = f" before the first {others[0].f.removeprefix('start-')}" if others else ""
+        other = first_beyond_links(history)
+        end = len(history) if other is None else other.index
+        scope = "" if other is None else f" before the first {kind_name(other.f)}"
         judged = (operations.complete >= 0) & (operations.complete < end)
         count = int(judged.sum())
         unserved = [

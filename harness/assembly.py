@@ -17,12 +17,10 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from splitbrain.harness.fault_kinds import KINDS
 from splitbrain.harness.store import ADAPTER, WORKLOAD
 
-SCARCE = ("processor", "memory", "descriptors")
-_VARIED = frozenset(
-    {"network", "clock", "power", "crash-point", "disk", "broken-disk", *SCARCE, "swarm", "all"}
-)
+_VARIED = frozenset({"swarm", "all", *(name for name, kind in KINDS.items() if kind.depends_on_host)})
 """The nemeses of which some places can do more than others of the same world."""
 
 if TYPE_CHECKING:

@@ -13,6 +13,8 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
+from splitbrain.harness import fault_kinds as kinds
+from splitbrain.harness.faults import FAULTS as FAULTS
 from splitbrain.harness.worlds import CrashStep, DiskCondition, Shape, Skew
 from splitbrain.harness.worlds.shapes import NEEDS
 
@@ -69,27 +71,18 @@ class _Work(_Nodes):
     condition: str
 
 
-_IN_FULL: Mapping[str, type[msgspec.Struct]] = {
-    "start-partition": _Links,
-    "start-network": _Shaped,
-    "start-clock": _Clocks,
-    "start-disk": _Damage,
-    "start-pause": _Nodes,
-    "start-crash-point": _Traps,
-    "start-power": _Nodes,
-    "start-kill": _Nodes,
-    "start-membership": _Change,
-    "start-processor": _Nodes,
-    "start-memory": _Nodes,
-    "start-descriptors": _Nodes,
-    "start-maintenance": _Work,
-    "start-upgrade": _Nodes,
+_WITH_DETAILS: Mapping[str, type[msgspec.Struct]] = {
+    kinds.PARTITION.start: _Links,
+    kinds.NETWORK.start: _Shaped,
+    kinds.CLOCK.start: _Clocks,
+    kinds.DISK.start: _Damage,
+    kinds.CRASH_POINT.start: _Traps,
+    kinds.MEMBERSHIP.start: _Change,
+    kinds.MAINTENANCE.start: _Work,
 }
+
+_IN_FULL = {kind.start: _WITH_DETAILS.get(kind.start, _Nodes) for kind in kinds.KINDS.values()}
 """What is needed of a value; what else is in it (`target`, `note`, ...) is for the history alone."""
-
-FAULTS = frozenset(f for start in _IN_FULL for f in (start, start.replace("start-", "stop-")))
-"""All that can be spelt out, and what ends it."""
-
 
 _NO_SHAPE = frozenset({"links", "target", "note", "reset", *Repeats.__struct_fields__})
 """In a value of the network's."""

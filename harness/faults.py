@@ -1,18 +1,17 @@
-"""What the nemesis had done to the cluster at each time, read from the history alone.
+"""The timeline of faults: what the nemesis had done to the cluster at each time, read from the history alone.
 
 Rules
 -----
 1. A fault begins somewhere between the two events of the operation that causes it, and ends likewise. So the
    cluster's condition is known from a nemesis operation's completion to the next one's invocation; in between
    it is in doubt, and belongs to no `Condition`.
-2. The values are those that the package `nemesis` documents: `start-partition` carries the complete set of
-   directed links that are cut from then on, `start-kill` and `start-pause` the nodes hit, `stop-pause` the
-   nodes that go on; after a `stop-kill` every node runs.
-3. While traps are set, packets are lost, clocks run at other speeds or somebody's own fault lasts, nobody
-   knows who is dead when, and who hears whom (`Condition.vague`).
-4. After an operation of which one cannot tell what it did (it did not complete), nothing is known.
-5. A fault lasts no longer than what it did to the cluster: whatever starts a node again ends its kill, also
-   if it came to undo another fault.
+2. The record of a fault's kind (`harness.fault_kinds`) says what its values mean. The package `nemesis`
+   documents their form. Any completion may also name the nodes that the operation `restarted`.
+3. While a fault lasts whose victims are not known, no node is known to run or to reach another
+   (`Condition.vague`).
+4. Nothing is known after an operation that did not complete, or whose value has another form, as in a
+   foreign history.
+5. A fault lasts no longer than its effect: any operation that starts a node ends that node's kill.
 """
 
 from __future__ import annotations
@@ -21,23 +20,25 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from splitbrain.harness.history import History, Op
+from splitbrain.harness.fault_kinds import KINDS, FaultKind, kind_of
+from splitbrain.harness.history import COMPARE, History, Op
 
 Link = tuple[str, str]
 """A directed pair of nodes: what the first sends, the second does not receive."""
 
-_KINDS = ("partition", "kill", "power", "pause", "crash-point", "network", "clock", "disk", "membership")
-_VAGUE = ("crash-point", "network", "clock", "membership")
-"""While one of these goes on, who is dead and who hears whom is not known."""
-
-TOLD_LATER = ("fell", "lacked")
-"""Who fell into traps, and who had too little of something: nobody knows before the fault is over."""
+TOLD_LATER = ("fell", "lacked", "done")
+"""Fields that the stop of a fault adds to its value: the nodes that reached a crash point, hit a limit, or
+completed an operator's action."""
 
 CHECK_OFFSETS = "check-offsets"
-"""The function that reads clocks which have been off, and changes nothing."""
+"""The function that reads clocks which have been off."""
+AWAIT_MOMENT = "await-moment"
+"""The function that watches the nodes' logs for the line that a fault waits for."""
+OBSERVATIONS = frozenset({CHECK_OFFSETS, AWAIT_MOMENT, COMPARE})
+"""Functions of the nemesis that change nothing."""
 
-FAULTS = frozenset(f"{verb}-{kind}" for verb in ("start", "stop") for kind in _KINDS)
-"""The functions that are understood. Nobody knows what other faults do while they last."""
+FAULTS = frozenset(f for kind in KINDS.values() for f in (kind.start, kind.stop))
+"""The functions of all built-in faults."""
 
 
 def began_ns(begun: Op, completed: Op) -> int:
@@ -45,15 +46,42 @@ def began_ns(begun: Op, completed: Op) -> int:
 
     That is for whatever takes a while, as a restart of all nodes in turn.
     """
-    if isinstance(completed.value, dict) and "waited" in completed.value:
-        waited: float = completed.value["waited"]
-        return begun.time + round(waited * 1e9)
-    return completed.time
+    waited = completed.value.get("waited") if isinstance(completed.value, dict) else None
+    return begun.time + round(waited * 1e9) if isinstance(waited, int | float) else completed.time
 
 
 def is_fault(f: str) -> bool:
     """Whether the function begins or ends a fault, of whatever kind."""
     return f.startswith(("start-", "stop-"))
+
+
+def is_start(f: str) -> bool:
+    """Whether the function begins a fault."""
+    return f.startswith("start-")
+
+
+def kind_name(f: str) -> str:
+    """Return the kind of fault that a function begins or ends; for any other function, its own name."""
+    return f.partition("-")[2] if is_fault(f) else f
+
+
+def _names(value: Any, field: str) -> frozenset[str] | None:
+    """Return the nodes that a field of a value lists; None if the field is missing or has another form."""
+    listed = value.get(field) if isinstance(value, Mapping) else None
+    if isinstance(listed, list | tuple) and all(isinstance(name, str) for name in listed):
+        return frozenset(listed)
+    return None
+
+
+def links_in(value: Any, field: str) -> frozenset[Link] | None:
+    """Return the links that a field of a value lists; None if the field is missing or has another form."""
+    listed = value.get(field) if isinstance(value, Mapping) else None
+    if isinstance(listed, list | tuple) and all(
+        isinstance(link, list | tuple) and len(link) == 2 and all(isinstance(end, str) for end in link)
+        for link in listed
+    ):
+        return frozenset((sender, receiver) for sender, receiver in listed)
+    return None
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +143,16 @@ class Fault:
     leaders: tuple[tuple[int, str | None], ...] = ()
     """Who led from when on, as the system said while it lasted; None: nobody that was known."""
 
+    @property
+    def effects(self) -> FaultKind:
+        """The record of its kind."""
+        return kind_of(self.kind, self.value)
+
+    @property
+    def nodes(self) -> frozenset[str]:
+        """The nodes that its value names as hit."""
+        return _names(self.value, "nodes") or frozenset()
+
 
 def conditions(history: History) -> list[Condition]:
     """The cluster's conditions in order of time; what is between two of them is in doubt."""
@@ -134,7 +172,7 @@ def _operations(history: History) -> Iterator[tuple[Op, Op | None, Condition | N
     current: Condition | None = Condition(0, 0)
     for begun, completed in history.nemesis:
         if is_fault(begun.f):
-            current = None if current is None or completed is None else _after(current, completed)
+            current = None if current is None or completed is None else after(current, completed)
             yield begun, completed, current
 
 
@@ -156,9 +194,11 @@ def hits(value: Any) -> bool:
     """
     if not isinstance(value, Mapping):
         return True
-    if "lacked" in value:
-        return bool(value["lacked"])
-    if "unwritten" in value and set(value.get("nodes", ())) <= set(value["unwritten"]):
+    for field in ("lacked", "done"):
+        if field in value:
+            return bool(value[field])
+    unwritten = _names(value, "unwritten")
+    if unwritten is not None and (_names(value, "nodes") or frozenset()) <= unwritten:
         return bool(value.get("leader"))
     if "fell" in value:
         return bool(value["fell"] or value.get("leader"))
@@ -180,22 +220,30 @@ def faults(history: History) -> list[Fault]:
     found: list[Fault] = []
     lasting: dict[str, int] = {}
     leaders: list[tuple[int, str | None]] = []
-    for begun, completed, after in _operations(history):
+    for begun, completed, condition in _operations(history):
         verb, _, kind = begun.f.partition("-")
         for other, number in list(lasting.items()):
             if other == kind:
                 found[lasting.pop(other)] = _ended(found[number], begun, completed)
-            elif after is not None and not _lasts(found[number], after):
+            elif condition is not None and not _lasts(found[number], condition):
                 found[lasting.pop(other)] = _ended(found[number], begun, None)
         if completed is None or completed.error is not None:
             continue
         if verb == "start":
             lasting[kind] = len(found)
             found.append(Fault(kind, began_ns(begun, completed), int(history.time[-1]), completed.value))
-        elif isinstance(completed.value, dict):
-            said = completed.value.get("leaders", ())
-            leaders += [(round(seconds * 1e9), node) for seconds, node in said]
+        else:
+            leaders += _leaders(completed.value)
     return [replace(one, leaders=_changes(leaders, one)) for one in found]
+
+
+def _leaders(value: Any) -> Iterator[tuple[int, str | None]]:
+    """Yield the changes of leader that a stop's completion lists, with their times in nanoseconds."""
+    changes = value.get("leaders") if isinstance(value, dict) else None
+    for change in changes if isinstance(changes, list | tuple) else ():
+        match change:
+            case [int() | float() as seconds, str() | None as node]:
+                yield round(seconds * 1e9), node
 
 
 def _ended(fault: Fault, begun: Op, told: Op | None) -> Fault:
@@ -208,10 +256,10 @@ def _ended(fault: Fault, begun: Op, told: Op | None) -> Fault:
 
 def _lasts(fault: Fault, condition: Condition) -> bool:
     """Whether anything of the fault is left in the cluster's condition."""
-    if fault.kind not in ("kill", "power", "pause") or not isinstance(fault.value, dict):
+    effects = fault.effects
+    if not (effects.kills or effects.pauses):
         return True
-    hit = condition.paused if fault.kind == "pause" else condition.dead
-    return not hit.isdisjoint(fault.value.get("nodes", ()))
+    return not fault.nodes.isdisjoint(condition.paused if effects.pauses else condition.dead)
 
 
 def _changes(leaders: Iterable[tuple[int, str | None]], fault: Fault) -> tuple[tuple[int, str | None], ...]:
@@ -223,32 +271,31 @@ def _changes(leaders: Iterable[tuple[int, str | None]], fault: Fault) -> tuple[t
     return tuple(said)
 
 
-def _after(current: Condition, completed: Op) -> Condition | None:
-    """The condition that the operation left, or None if one cannot tell."""
-    value = completed.value
+def after(current: Condition, completed: Op) -> Condition | None:
+    """Return the condition that a fault's start or stop left, or None if its completion does not tell."""
+    value, starts = completed.value, is_start(completed.f)
     if completed.error is not None or not isinstance(value, dict):
         return None
-    began = replace(current, begin_ns=completed.time)
-    verb, _, kind = completed.f.partition("-")
-    starts = verb == "start"
-    if kind == "partition":
-        return replace(began, cut=frozenset((sender, receiver) for sender, receiver in value["cut"]))
-    if kind in _VAGUE or kind not in _KINDS:
-        vague = current.vague | {kind} if starts else current.vague - {kind}
-        began = replace(began, vague=vague)
-    if completed.f == "start-crash-point":  # who leads is killed with it
-        began = replace(began, paused=current.paused - {value.get("leader")})
-    if kind == "disk" and value.get("condition", "slow") != "slow":
-        return None  # agents may end by themselves
-    nodes = frozenset(value.get("nodes", ()))
-    if kind in ("kill", "power") and starts:
-        return replace(began, dead=current.dead | nodes, paused=current.paused - nodes)
-    if kind in ("kill", "power") or (kind == "crash-point" and not starts):
-        # Whatever did not run was started: by a trap, it may have died while it was paused.
-        return replace(began, dead=frozenset(), paused=current.paused - nodes)
-    if kind == "pause":
-        return replace(began, paused=current.paused | nodes if starts else current.paused - nodes)
-    return began
+    kind = kind_of(kind_name(completed.f), value if starts else None)
+    nodes = _names(value, "nodes")
+    cut = links_in(value, "cut") if kind.cuts else current.cut
+    if cut is None or kind.damages_disk or (nodes is None and (kind.kills or kind.pauses)):
+        return None
+    nodes = nodes or frozenset()
+    restarted = _names(value, "restarted") or frozenset()
+    dead, paused, vague = current.dead - restarted, current.paused - restarted, current.vague
+    if not kind.victims_known:
+        vague = vague | {kind.name} if starts else vague - {kind.name}
+    if starts and kind.kills:
+        dead, paused = dead | nodes, paused - nodes
+    elif kind.pauses:
+        paused = paused | nodes if starts else paused - nodes
+    elif not starts and kind.stop_starts != "none":
+        # A node may have died at a crash point while it was paused.
+        dead, paused = frozenset() if kind.stop_starts == "all" else dead - nodes, paused - nodes
+    elif starts and isinstance(leader := value.get("leader"), str):  # it is killed to cause an election
+        paused -= {leader}
+    return Condition(completed.time, current.end_ns, cut, dead, paused, vague)
 
 
 def last_heal_ns(history: History) -> int | None:
@@ -264,3 +311,61 @@ def last_heal_ns(history: History) -> int | None:
             break
         heal = condition.begin_ns
     return heal
+
+
+def first_beyond_links(history: History) -> Op | None:
+    """Return the first invocation of the nemesis that may affect more than links."""
+    for begun, completed in history.nemesis:
+        if begun.f in OBSERVATIONS or (is_fault(begun.f) and not is_start(begun.f)):
+            continue
+        restarted = completed is not None and _names(completed.value, "restarted")
+        if restarted or not kind_of(kind_name(begun.f)).affects_only_links:
+            return begun
+    return None
+
+
+class Restarts:
+    """Tells whether a node's process may have been replaced between two events of a history."""
+
+    def __init__(self, history: History) -> None:
+        self._replaced: dict[str, list[int]] = {}
+        """By node, the events by which its process had been killed, or started again."""
+        self._unseen: list[tuple[int, int]] = []
+        """The first and last event of each stretch in which any node may restart without an event."""
+        last = len(history)
+        lasting: dict[str, int] = {}
+        for begun, completed in history.nemesis:
+            if begun.f in OBSERVATIONS:
+                continue
+            end, value = (last, None) if completed is None else (completed.index, completed.value)
+            if not is_fault(begun.f):  # Jepsen's `kill`, `start` and others
+                self._unseen.append((begun.index, end))
+                continue
+            starts = is_start(begun.f)
+            kind = kind_of(kind_name(begun.f), (value or {}) if starts else None)
+            nodes = _names(value, "nodes")
+            if kind.restarts == "during the operation" or _names(value, "restarted"):
+                self._unseen.append((begun.index, end))
+            if not starts and kind.name in lasting:
+                self._unseen.append((lasting.pop(kind.name), end))
+            elif starts and (kind.restarts == "while it lasts" or (kind.kills and nodes is None)):
+                lasting.setdefault(kind.name, begun.index)
+            elif starts and kind.kills:
+                self._note(nodes, end)
+            elif not starts and kind.stop_starts != "none":  # also a node that had crashed
+                self._note(nodes, begun.index)
+        self._unseen += [(begin, last) for begin in lasting.values()]
+
+    def _note(self, nodes: Iterable[str] | None, event: int) -> None:
+        for node in nodes or ():
+            self._replaced.setdefault(node, []).append(event)
+
+    def life(self, node: str, event: int) -> int | None:
+        """Return a number that two events share only if the node did not restart between them.
+
+        Returns None if the node may be restarting at this event.
+        """
+        if any(begin <= event <= end for begin, end in self._unseen):
+            return None
+        replaced = sum(one < event for one in self._replaced.get(node, ()))
+        return replaced + sum(end < event for _, end in self._unseen)

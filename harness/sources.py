@@ -13,7 +13,10 @@ from collections.abc import Mapping, Sequence
 from functools import cache
 from pathlib import Path
 
-SOURCES = ("checkers", "harness/history", "harness/compilation.py", "harness/faults.py", "harness/verdict.py")
+SOURCES = (
+    *("checkers", "harness/history", "harness/compilation.py", "harness/verdict.py"),
+    *("harness/faults.py", "harness/fault_kinds.py"),
+)
 """Files, and folders of files, that a kernel may get anything from."""
 
 _ROOT = Path(__file__).parents[1]

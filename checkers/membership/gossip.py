@@ -41,7 +41,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers.membership._membership import SEEN_ALIVE, Departure, Membership, Sample, Stretch
-from splitbrain.harness.faults import FAULTS, last_heal_ns
+from splitbrain.harness.faults import FAULTS, OBSERVATIONS, last_heal_ns
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -258,7 +258,7 @@ class Gossip:
             if found.detections:
                 measured.append(f"slowest detection {max(found.detections):.1f} s")
             summary = f"{len(membership.samples)} views agree with what happened; " + ", ".join(measured)
-        ignored = sorted({op.f for op, _ in history.nemesis} - FAULTS)
+        ignored = sorted({op.f for op, _ in history.nemesis} - FAULTS - OBSERVATIONS)
         return Verdict(
             checker=self.name,
             valid=worst(validities),

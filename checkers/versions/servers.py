@@ -6,8 +6,8 @@ Verifies
     - *prefix*: whoever has seen something of the log sees all that was in it before, on every key: no read
       shows a value that had been overwritten before what the same server had shown earlier was written.
     Reads that overlap have no order between them. A server that was killed may have forgotten what it had
-    applied, so it begins anew; while nobody knows who dies when (crash points, failing disks), nothing is
-    judged.
+    applied, so it begins anew. Nothing is checked while servers may restart without an event in the history
+    (`harness.faults.Restarts`).
 Does not verify
     freshness, nor that what one session sees does not go back when it moves to another server. The order of
     concurrent writes is known from versions that the system told, and else not at all: what some order
@@ -35,6 +35,7 @@ from splitbrain.checkers._registers import NotARegister
 from splitbrain.checkers.versions._saying import Words
 from splitbrain.checkers.versions._seen import Seen
 from splitbrain.checkers.versions._versions import Versions, versions
+from splitbrain.harness.faults import Restarts
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -117,18 +118,14 @@ class Lives:
     def __init__(self, history: History, nodes: Sequence[str]) -> None:
         """`nodes`: those that answer for themselves; by default, all."""
         self._nodes = nodes
-        self._deaths, self._vague = _deaths(history)
+        self._restarts = Restarts(history)
 
     def of(self, node: str | None, event: int) -> tuple[str, int] | None:
-        """The life of the node that the event falls into; None while nobody knows who dies when."""
-        if (
-            node is None
-            or (self._nodes and node not in self._nodes)
-            or any(begin <= event <= end for begin, end in self._vague)
-        ):
+        """Return the node's life at the event; None if the node may be restarting then."""
+        if node is None or (self._nodes and node not in self._nodes):
             return None
-        deaths = sum(death < event for death in self._deaths.get(node, []))
-        return node, deaths + len([end for _, end in self._vague if end < event])
+        life = self._restarts.life(node, event)
+        return None if life is None else (node, life)
 
 
 def lives(known: Versions, nodes: Sequence[str]) -> tuple[NDArray[np.int64], list[str]]:
@@ -148,33 +145,6 @@ def lives(known: Versions, nodes: Sequence[str]) -> tuple[NDArray[np.int64], lis
             names.append(life[0])
         found[i] = ids[life]
     return found, names
-
-
-def _deaths(history: History) -> tuple[dict[str, list[int]], list[tuple[int, int]]]:
-    """By node, the events by which it had been killed; and the stretches, first to last event, in which nodes
-    may have died unseen."""
-    deaths: dict[str, list[int]] = {}
-    vague: list[tuple[int, int]] = []
-    unseen: dict[str, int] = {}
-    """Since when nodes may do so, by the fault that lasts."""
-    last = len(history)
-    for begun, completed in history.nemesis:
-        verb, _, fault = begun.f.partition("-")
-        end = last if completed is None else completed.index
-        if fault in ("kill", "power") and verb == "start":
-            if completed is None or not isinstance(completed.value, dict):
-                vague.append((begun.index, last))
-                continue
-            for node in completed.value.get("nodes", ()):
-                deaths.setdefault(node, []).append(end)
-        elif fault in ("crash-point", "disk"):
-            if verb == "start":
-                unseen.setdefault(fault, begun.index)
-            elif fault in unseen:
-                vague.append((unseen.pop(fault), end))
-        elif fault == "membership":  # some are stopped, and started again, perhaps with another disk
-            vague.append((begun.index, end))
-    return deaths, [*vague, *((begin, last) for begin in unseen.values())]
 
 
 class _Finding:
