@@ -1,8 +1,9 @@
-"""Values on command lines: what a number may be, told in words."""
+"""Parsers of command-line values, with error messages that say what is allowed."""
 
 from __future__ import annotations
 
 import math
+import shlex
 from argparse import ArgumentTypeError
 
 
@@ -26,3 +27,12 @@ def positive(text: str) -> float:
     if not 0 < value < math.inf:  # nor NaN
         raise ArgumentTypeError(f"must be a number above 0, not {text!r}")
     return value
+
+
+def command(text: str) -> str:
+    """Accept text that a shell could split into words."""
+    try:
+        shlex.split(text)
+    except ValueError as error:
+        raise ArgumentTypeError(f"must be a command, not {text!r}: {error}") from error
+    return text

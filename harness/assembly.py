@@ -7,6 +7,7 @@ Everything heavy is imported when it is needed.
 from __future__ import annotations
 
 import inspect
+import re
 import shutil
 from collections.abc import Sequence
 from contextlib import suppress
@@ -18,16 +19,22 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from splitbrain.harness.fault_kinds import KINDS
-from splitbrain.harness.store import ADAPTER, WORKLOAD
+from splitbrain.harness.store import ADAPTER, WORKLOAD, TestRecord
 
 _VARIED = frozenset({"swarm", "all", *(name for name, kind in KINDS.items() if kind.depends_on_host)})
 """The nemeses of which some places can do more than others of the same world."""
 
 if TYPE_CHECKING:
-    from splitbrain.harness.store import TestRecord
+    from splitbrain.harness.spec import Spec
     from splitbrain.harness.systems import Options, System
     from splitbrain.harness.test import Checker, Test, Workload
     from splitbrain.harness.worlds import World
+
+
+def record_of(spec: Spec) -> TestRecord:
+    """Return the record of a run that has not started. Raises `registry.UnknownName`."""
+    name = re.sub(r"[^\w.-]+", "-", f"{workload(spec.workload).name}-{spec.nemesis}")
+    return TestRecord(**msgspec.structs.asdict(spec), name=name, started="", command=[], promise="", marks=[])
 
 
 def test_of(record: TestRecord, *, told: bool = False) -> Test:

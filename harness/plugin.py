@@ -22,8 +22,17 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from splitbrain.harness import assembly, command_line
-from splitbrain.harness.command_line import value
+from splitbrain.harness import assembly
+from splitbrain.harness.options import (
+    REAL_WORLD,
+    TABLE,
+    WrongOption,
+    add_options,
+    rerun,
+    resolve,
+    validate,
+    value,
+)
 from splitbrain.harness.promise import OUTCOME, Promise
 
 if TYPE_CHECKING:
@@ -38,21 +47,24 @@ _SHARED = "splitbrain"
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    command_line.add_options(
-        parser.getgroup("splitbrain", "splitbrain: distributed systems under faults").addoption
-    )
+    add_options(parser.getgroup("splitbrain", "splitbrain: distributed systems under faults").addoption)
 
 
 def pytest_configure(config: pytest.Config) -> None:
     """Decide what all tests of a session share, so that a rerun needs to be told but one seed."""
     worker = getattr(config, "workerinput", {})
     vars(config.option).update(worker.get(_SHARED, {}))
-    for name, default in vars(command_line.parser().parse_args([])).items():
-        if not hasattr(config.option, name):  # Nobody had asked for the plugin when the options were parsed.
-            config.stash[command_line.FOUND_LATE] = True
-            setattr(config.option, name, default)
-    if not hasattr(config.option, command_line.TYPED):
-        setattr(config.option, command_line.TYPED, command_line.typed(config))
+    # If a conftest.py loads the plugin during collection, pytest has parsed its options without ours.
+    unparsed = [option for option in TABLE if not hasattr(config.option, option.destination)]
+    for option in unparsed:
+        setattr(config.option, option.destination, option.default_for("test"))
+    if not hasattr(config.option, rerun.TYPED):
+        arguments = list(map(str, config.invocation_params.args))
+        setattr(config.option, rerun.TYPED, rerun.typed(arguments, load_plugin=bool(unparsed)))
+    try:
+        validate.check_night(config.option)
+    except WrongOption as error:
+        raise pytest.UsageError(str(error)) from error
     if value(config.option, "seed") is None:
         same = worker["testrunuid"].encode() if worker else os.urandom(4)
         config.option.splitbrain_seed = zlib.crc32(same)
@@ -144,7 +156,7 @@ def _workloads(config: pytest.Config) -> list[str]:
 
 
 def _choose_world(config: pytest.Config) -> None:
-    config.stash[_NO_REAL_WORLD] = command_line.choose_world(config.option)
+    config.stash[_NO_REAL_WORLD] = resolve.choose_world(config.option)
 
 
 def _check_options(config: pytest.Config) -> None:
@@ -153,21 +165,21 @@ def _check_options(config: pytest.Config) -> None:
     from splitbrain.nemesis import NemesisError
 
     try:
-        command_line.check(config.option)
+        validate.check(config.option)
         for number, (workload, nemesis) in enumerate(_plans(config)):
             test = _test(config, workload, nemesis)
-            if number == 0 and (missing := execution.lacking(test, command_line.world(config.option))):
+            if number == 0 and (missing := execution.lacking(test, resolve.world(config.option))):
                 raise pytest.UsageError(missing)
             unpromised = assembly.unpromised(test)
             if unpromised and value(config.option, "workload") not in (None, "all"):
                 # Who names it wants it judged; a skip would pass for that.
                 raise pytest.UsageError(f"--workload={workload}: {unpromised}")
-    except (command_line.WrongOption, registry.UnknownName, NemesisError) as error:
+    except (WrongOption, registry.UnknownName, NemesisError) as error:
         raise pytest.UsageError(str(error)) from error
 
 
 def _test(config: pytest.Config, workload: str, nemesis: str) -> Test:
-    return assembly.test_of(command_line.record(config.option, workload, nemesis))
+    return assembly.test_of(resolve.record(config.option, workload, nemesis))
 
 
 # --- One run -------------------------------------------------------------------------------------------
@@ -185,13 +197,13 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> Promise | Planned:
 
         return Planned(config.stash[_NIGHT], request.param, request)
     workload, nemesis = request.param
-    record = command_line.record(config.option, workload, nemesis)
+    record = resolve.record(config.option, workload, nemesis)
     test = assembly.test_of(record)
     if test.promise is None:
         pytest.skip(f"skipped: {assembly.unpromised(test)}")
     reason = config.stash.get(_NO_REAL_WORLD, None)
     if reason is not None:
-        record.skipped[f"world {command_line.REAL_WORLD}"] = f"simulated instead: {reason}"
+        record.skipped[f"world {REAL_WORLD}"] = f"simulated instead: {reason}"
     return Promise(config, record, test, request.node.user_properties, _workloads(config))
 
 
@@ -211,26 +223,26 @@ def _header(config: pytest.Config) -> list[str]:
         f"splitbrain: {value(config.option, 'system')} in world {value(config.option, 'world')}, "
         f"seed {value(config.option, 'seed')}, results in {Path(value(config.option, 'store')).resolve()}"
     ]
-    places = command_line.places(config.option)
+    places = resolve.places(config.option)
     if places is not None:
-        named = zip(command_line.nodes(config.option), places, strict=False)
+        named = zip(resolve.nodes(config.option), places, strict=False)
         lines.append(f"splitbrain: {', '.join(f'{node} is {place}' for node, place in named)}")
-    if command_line.adopts(config.option):
+    if resolve.adopts(config.option):
         setting = ", and --setting affects only its clients" if value(config.option, "setting") else ""
         lines.append(
             f"splitbrain: {value(config.option, 'system')} runs there already: its adapter installs, starts "
             f"and forms nothing{setting}"
         )
     with suppress(SetupError):  # which the run will tell
-        shaped_by = _test(config, *_plans(config)[0]).shaped_by(command_line.world(config.option))
+        shaped_by = _test(config, *_plans(config)[0]).shaped_by(resolve.world(config.option))
         lines += [f"splitbrain: links are shaped by {shaped_by}"] * (shaped_by is not None)
     if value(config.option, "nemesis") == "none":
         lines.append("splitbrain: no faults; add some with --nemesis=partition,kill,pause")
+    if (unused := validate.unused_interval(config.option)) is not None:
+        lines.append(f"splitbrain: {unused}")
     reason = config.stash.get(_NO_REAL_WORLD, None)
     if reason is not None:
-        lines.append(
-            f"splitbrain: simulated, since this machine cannot do {command_line.REAL_WORLD}: {reason}"
-        )
+        lines.append(f"splitbrain: simulated, since this machine cannot do {REAL_WORLD}: {reason}")
     if value(config.option, "stop_on_violation"):
         lines += [
             f"splitbrain: {name} cannot be checked during the run{stale}: it is checked at the end"

@@ -11,8 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from splitbrain.harness import command_line
-from splitbrain.harness.command_line import value
+from splitbrain.harness.options import resolve, value
 
 if TYPE_CHECKING:
     from splitbrain.harness.store import Results, TestRecord
@@ -81,11 +80,11 @@ class Promise:
             return execute(
                 self._record,
                 self._test,
-                command_line.world(options),
+                resolve.world(options),
                 Path(value(options, "store")),
                 sys.stdout,
                 soon=self._soon,
-                stop_on_violation=value(options, "stop_on_violation"),
+                stop_on_violation=self._record.stop_on_violation,
             )
 
 

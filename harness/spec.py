@@ -1,6 +1,10 @@
-"""What a run is of, wherever one is described: in the store, in a scenario, in a sweep.
+"""The description of a run.
 
-Each of these adds what it alone knows. What the adapter of the system sees of it is `systems.Options`.
+A `Spec` holds everything that determines a run. A command line (`harness.options`), a sweep's plan and a
+scenario each produce one, `harness.assembly` builds the test from it, and the store keeps it in `test.json`.
+An adapter sees only a part of it, `systems.Options`.
+
+To add an option, add its field to `BaseSpec` and its row to the table in `harness.options`.
 """
 
 from __future__ import annotations
@@ -13,18 +17,18 @@ import msgspec
 from splitbrain.harness.systems import Options, Reads
 
 
-class Spec(msgspec.Struct, frozen=True, kw_only=True):
-    """The part that they share."""
+class BaseSpec(msgspec.Struct, frozen=True, kw_only=True):
+    """The fields that have the same name and meaning in a `Spec`, a sweep's plan and a scenario."""
 
     system: str = "proconsul"
     agent: list[str] | None = None
     """The command that runs in place of the system's own agent."""
     bug: str = ""
-    """A known bug that the system is to have, of its `bugs`."""
+    """The known bug to put into the system, one of `System.bugs`."""
     reads: Reads = "consistent"
     datacenters: int = 1
     wan_latency: float = 0.0
-    """Milliseconds that a packet takes from one datacenter to another, beyond what it takes anyway."""
+    """Added one-way latency between datacenters, in milliseconds."""
     servers: int = 5
     """In each datacenter."""
     concurrency: int = 10
@@ -33,15 +37,16 @@ class Spec(msgspec.Struct, frozen=True, kw_only=True):
     extra: dict[str, str] = {}
     """System-specific settings."""
     upgrade_to: list[str] = []
-    """As `Options` has it."""
+    """The program and the settings that the upgrade nemesis switches nodes to."""
     moment: str = ""
-    """When faults come (`nemesis.moments`); "": at their times."""
+    """The event that each fault waits for (`nemesis.moments`). If empty, faults follow their schedule."""
 
     def shared(self) -> dict[str, Any]:
-        """These fields, for another description of the same."""
-        return {name: getattr(self, name) for name in Spec.__struct_fields__}
+        """Return the fields of `BaseSpec`, to copy them into another description of the run."""
+        return {name: getattr(self, name) for name in BaseSpec.__struct_fields__}
 
     def options(self, nodes: Sequence[str], *, adopted: bool = False) -> Options:
+        """Return the part that the adapter sees."""
         return Options(
             nodes=tuple(nodes),
             servers=self.servers,
@@ -56,8 +61,34 @@ class Spec(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
+class Spec(BaseSpec, frozen=True, kw_only=True):
+    """A complete description of one run, with every default filled in."""
+
+    seed: int
+    world: str
+    workload: str
+    nemesis: str
+    nodes: list[str]
+    """The nodes' names, one datacenter after the other."""
+    rate: float
+    """Target operations per second, of all clients together."""
+    time_limit: float
+    """Seconds of the main phase."""
+    interval: float | None = None
+    """Seconds from one fault to the next. If None, the nemesis decides."""
+    stop_on_violation: bool = False
+    image: str | None = None
+    """The nodes' image in the docker world."""
+    containers: str | None = None
+    """The running containers that serve as nodes in the docker world."""
+    hosts: str | None = None
+    """The nodes of the ssh world."""
+    clocks: str | None = None
+    """The clocks that a clock fault changes in the ssh world."""
+
+
 def node_names(count: int, datacenters: int = 1) -> list[str]:
-    """n1, n2, ...; of several datacenters n11, n12, ..., n21, n22, ..."""
+    """Return n1, n2, ...; with several datacenters, n11, n12, ..., n21, n22, ..."""
     size = count // datacenters
     homes = [""] if datacenters == 1 else [str(number) for number in range(1, datacenters + 1)]
     return [f"n{home}{number}" for home in homes for number in range(1, size + 1)]

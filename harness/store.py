@@ -98,7 +98,7 @@ class SaidRecord(msgspec.Struct, kw_only=True):
 
 
 class TestRecord(Spec, frozen=True, kw_only=True):
-    """test.json: everything that determined the run, and how to repeat it."""
+    """test.json: the run's `Spec`, how to repeat the run, and what its verdict depends on."""
 
     __test__ = False  # pytest takes classes named Test... for its own
 
@@ -108,19 +108,8 @@ class TestRecord(Spec, frozen=True, kw_only=True):
     """Local time with offset, ISO 8601."""
     command: list[str]
     """The argv that reproduces the run, its seed spelt out."""
-    seed: int
-    world: str
-    workload: str
-    nemesis: str
-    nodes: list[str]
     adopted: bool = False
     """Whether the system had been running on them."""
-    rate: float
-    """Operations per second aimed at."""
-    time_limit: float
-    """Seconds of the main phase."""
-    interval: float | None = None
-    """Seconds from one fault to the next, if somebody said so."""
     promise: str
     """What the system promises of this workload under these options, with its source."""
     marks: list[MarkRecord]

@@ -3,7 +3,7 @@
     pytest harness/ --nemesis=partition
 
 One test for each workload (`--workload`) and nemesis (`--nemesis`), or for each run of a night (`--nightly`);
-the options are in `harness.command_line`.
+the options are in `harness.options`.
 """
 
 from __future__ import annotations

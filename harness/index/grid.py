@@ -7,12 +7,12 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from splitbrain.harness.command_line import NIGHTLY
 from splitbrain.harness.index.bugs import FAILED
 from splitbrain.harness.index.digests import Digest, apart
 from splitbrain.harness.index.nights import Night
 from splitbrain.harness.judge import WEIGHT
 from splitbrain.harness.night.record import EntryRecord, NightRecord
+from splitbrain.harness.options import NIGHTLY
 from splitbrain.harness.store import Outcome
 
 LOOKED_BACK = 10

@@ -14,8 +14,8 @@ from pathlib import Path
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness import command_line
 from splitbrain.harness.arguments import count
+from splitbrain.harness.options import Options, WrongOption, add_options, value
 
 if TYPE_CHECKING:
     from splitbrain.harness.night.conductor import Conductor
@@ -48,7 +48,7 @@ def add(commands: Any) -> None:
     night.add_argument(
         "--list", action="store_true", help="list the planned runs in order, without running them"
     )
-    command_line.add_options(night.add_argument, without=("nightly", "plan", "stop-on-violation"))
+    add_options(night.add_argument, "night")
     night.set_defaults(run=_night)
 
 
@@ -62,7 +62,7 @@ def _night(options: argparse.Namespace) -> int:
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.store import StoreError
 
-    root = Path(command_line.value(options, "store"))
+    root = Path(value(options, "store"))
     try:
         if options.list:
             for entry in planned(options, options.plan).entries:
@@ -76,7 +76,7 @@ def _night(options: argparse.Namespace) -> int:
         else:
             keeper = record.create(root, planned(options, options.plan))
         conductor = Conductor(keeper, root, machines)
-    except (PlanError, StoreError, NoCluster, command_line.WrongOption, UnknownName) as error:
+    except (PlanError, StoreError, NoCluster, WrongOption, UnknownName) as error:
         return _complain(f"splitbrain night: {error}", USAGE_ERROR)
     signal.signal(signal.SIGTERM, _terminated)
     try:
@@ -92,17 +92,17 @@ def _terminated(number: int, frame: FrameType | None) -> None:
     raise KeyboardInterrupt
 
 
-def planned(options: command_line.Options, path: Path | None) -> NightRecord:
+def planned(options: Options, path: Path | None) -> NightRecord:
     """The record of a night that has not begun. Raises PlanError."""
     from splitbrain.harness import store
     from splitbrain.harness.night import order, plan, record
 
-    seed = command_line.value(options, "seed")
+    seed = value(options, "seed")
     if seed is None:
         seed = zlib.crc32(os.urandom(4))
     made = plan.read(path, plan.given(options), seed)
-    budget = command_line.value(options, "budget")
-    earlier = record.earlier(Path(command_line.value(options, "store")))
+    budget = value(options, "budget")
+    earlier = record.earlier(Path(value(options, "store")))
     return record.NightRecord(
         started=store.now(),
         plan=made.record,
@@ -129,7 +129,7 @@ def _resumed(root: Path, options: argparse.Namespace) -> Keeper:
     if night.finished is not None:
         keeper.close()
         raise plan.PlanError(f"--resume: the last night in {root} was finished at {night.finished}")
-    budget = command_line.value(options, "budget")
+    budget = value(options, "budget")
     if budget is not None:
         night.budget_seconds = night.spent_seconds + plan.duration(budget)
     return keeper

@@ -24,11 +24,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from splitbrain.harness import command_line, index, store
+from splitbrain.harness import index, store
 from splitbrain.harness.night import plan
 from splitbrain.harness.night.process import Machines, Worker, settled
 from splitbrain.harness.night.record import EntryRecord, Keeper
-from splitbrain.harness.night.work import SIMULATED_WORLD, Job
+from splitbrain.harness.night.work import Job
+from splitbrain.harness.options import SIMULATED_WORLD, resolve
 from splitbrain.harness.store import StoreError
 
 _OVERHEAD_SECONDS = 20.0
@@ -200,8 +201,8 @@ class _Demand:
     @classmethod
     def of(cls, entry: EntryRecord, root: Path) -> _Demand:
         options = plan.options_of(entry, root)
-        places = frozenset(command_line.places(options) or ())
+        places = frozenset(resolve.places(options) or ())
         if entry.world == SIMULATED_WORLD:
             return cls(_SWEEP_SECONDS, places)
-        run = command_line.record(options, entry.workload, entry.nemesis)
+        run = resolve.spec(options, entry.workload, entry.nemesis)
         return cls(run.time_limit + _OVERHEAD_SECONDS, places)

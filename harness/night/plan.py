@@ -34,9 +34,21 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness import command_line, registry
-from splitbrain.harness.command_line import NIGHTLY, Options, WrongOption, value
+from splitbrain.harness import registry
 from splitbrain.harness.night.record import EntryRecord, PlanRecord
+from splitbrain.harness.options import (
+    NIGHTLY,
+    REAL_WORLD,
+    SIMULATED_WORLD,
+    Options,
+    WrongOption,
+    changed,
+    names,
+    parsed,
+    resolve,
+    validate,
+    value,
+)
 from splitbrain.harness.registry import UnknownName
 
 BUILT_IN = f"""\
@@ -57,8 +69,6 @@ seeds = 100
 
 _KEYS = ("system", "world", "workload", "nemesis")
 """What a run is known by from night to night, besides its options."""
-_NOT_PLANNED = ("nightly", "plan", "budget", "store", "seed", "stop-on-violation")
-"""Options of the command line that say nothing of a single run, or want somebody to be there."""
 _UNITS = {"": 1.0, "s": 1.0, "min": 60.0, "m": 60.0, "h": 3600.0}
 
 
@@ -138,7 +148,7 @@ def duration(text: object) -> float:
 def options_of(entry: EntryRecord, store: Path) -> Options:
     """The options of the command line that an entry stands for."""
     words = [f"--{key}={getattr(entry, key)}" for key in _KEYS]
-    return command_line.parsed([*words, *entry.options, f"--seed={entry.seed}", f"--store={store}"])
+    return parsed([*words, *entry.options, f"--seed={entry.seed}", f"--store={store}"])
 
 
 # --- From tables to runs -----------------------------------------------------------------------------------
@@ -148,7 +158,7 @@ def _entries(table: dict[str, Any], given: Sequence[str], seed: int) -> Iterator
     """Every run that one [[runs]] means. Raises PlanError, WrongOption, UnknownName."""
     from splitbrain import workloads
 
-    known = [name for name in command_line.names() if name not in _NOT_PLANNED]
+    known = names("plan")
     seeds = table.pop("seeds", 1)
     if type(seeds) is not int or seeds < 1:
         raise PlanError(f"seeds: must be a whole number of at least 1, not {seeds!r}")
@@ -156,20 +166,28 @@ def _entries(table: dict[str, Any], given: Sequence[str], seed: int) -> Iterator
         if key not in known:
             raise PlanError(f"no key {key!r}; there are seeds, {', '.join(known)}")
     for words in itertools.product(*(_words(key, item) for key, item in table.items())):
-        options = command_line.parsed([*itertools.chain(*words), *given])
-        command_line.choose_world(options)
-        command_line.check(options)
+        options = parsed([*itertools.chain(*words), *given])
+        resolve.choose_world(options)
+        validate.check(options)
+        simulated = value(options, "world") == SIMULATED_WORLD
+        if seeds > 1 and not simulated and not _names_simulator(table):
+            raise PlanError(f'seeds: only the simulator sweeps seeds; add world = "{SIMULATED_WORLD}"')
         for workload in workloads.named(value(options, "workload") or "all"):
-            yield _entry(options, workload, seed, seeds if value(options, "world") == "sim" else 1)
+            yield _entry(options, workload, seed, seeds if simulated else 1)
+
+
+def _names_simulator(table: dict[str, Any]) -> bool:
+    """Return whether the simulator is among the table's worlds. The command line may override them."""
+    return [f"--world={SIMULATED_WORLD}"] in _words("world", table.get("world", ""))
 
 
 def _survey(given: Sequence[str], seed: int) -> Iterator[EntryRecord]:
     """The rows of the survey. A row's result is known only for its own options, so `given` selects rows and
     does not change them."""
     for system, known in registry.known(()):
-        words = [f"--system={system}", f"--world={command_line.REAL_WORLD}", *shlex.split(known.run)]
+        words = [f"--system={system}", f"--world={REAL_WORLD}", *shlex.split(known.run)]
         if set(given) <= set(words):
-            options = command_line.parsed(words)
+            options = parsed(words)
             entry = _entry(options, value(options, "workload"), seed, 1)
             entry.known = known
             yield entry
@@ -195,40 +213,48 @@ def _entry(options: Options, workload: str, seed: int, seeds: int) -> EntryRecor
         world=value(options, "world"),
         workload=workload,
         nemesis=nemesis,
-        options=[word for word in command_line.changed(options) if not word.startswith(_ELSEWHERE)],
+        options=[word for word in changed(options, "plan") if not word.startswith(_ELSEWHERE)],
         seed=seed,
         seeds=seeds,
     )
-    _check_nemesis(nemesis)
     options.splitbrain_seed = seed
     try:
-        why_not = assembly.unpromised(assembly.test_of(command_line.record(options, workload, nemesis)))
+        why_not = assembly.unpromised(assembly.test_of(resolve.record(options, workload, nemesis)))
     except NemesisError as error:
+        _check_nemesis(options)
         why_not = str(error)
     if why_not is not None:
         entry.state, entry.reason = "skipped", why_not
     return entry
 
 
-_ELSEWHERE = tuple(f"--{name}=" for name in (*_KEYS, "seed", "store"))
+_ELSEWHERE = tuple(f"--{name}=" for name in _KEYS)
 """What an entry says by itself."""
 
 
-def _check_nemesis(names: str) -> None:
-    """Raise PlanError if there is none of that name in any world."""
+def _check_nemesis(options: Options) -> None:
+    """Raise PlanError if no world and no system could run the nemesis."""
     from splitbrain import nemesis
+    from splitbrain.harness.systems import ABILITIES
     from splitbrain.harness.worlds import CAPABILITIES
 
+    everything = frozenset(
+        [*CAPABILITIES, *ABILITIES, *(["upgrade"] if value(options, "upgrade-to") else [])]
+    )
     timing = nemesis.Timing(10.0, 1.0, 1.0)
     try:
-        nemesis.package(names, capabilities=frozenset(CAPABILITIES), nodes=5, timing=timing, seed=0)
+        nemesis.package(
+            value(options, "nemesis"),
+            capabilities=everything,
+            nodes=5,
+            timing=timing,
+            seed=0,
+            moment=value(options, "moment"),
+        )
     except nemesis.NemesisError as error:
         raise PlanError(f"nemesis: {error}") from error
 
 
 def given(options: Options) -> list[str]:
     """What a command line says of every run of a night."""
-    return [word for word in command_line.changed(options) if not word.startswith(_OF_THE_NIGHT)]
-
-
-_OF_THE_NIGHT = tuple(f"--{name}" for name in _NOT_PLANNED)
+    return changed(options, "plan")

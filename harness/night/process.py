@@ -14,7 +14,8 @@ import msgspec
 from splitbrain import ROOT
 from splitbrain.harness import capacity
 from splitbrain.harness.night.record import EntryRecord
-from splitbrain.harness.night.work import SIMULATED_WORLD, Job
+from splitbrain.harness.night.work import Job
+from splitbrain.harness.options import SIMULATED_WORLD
 
 _NICE = 10
 """Of simulated runs: a tenth of what a real one gets where both want more than there is."""

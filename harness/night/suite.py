@@ -9,12 +9,12 @@ from typing import NoReturn
 import pytest
 
 from splitbrain.harness import store
-from splitbrain.harness.command_line import value
 from splitbrain.harness.night import record
 from splitbrain.harness.night.command_line import planned
 from splitbrain.harness.night.conductor import Conductor
 from splitbrain.harness.night.process import ThisMachine
 from splitbrain.harness.night.record import EntryRecord
+from splitbrain.harness.options import value
 from splitbrain.harness.promise import explain, tell
 from splitbrain.harness.store import StoreError
 

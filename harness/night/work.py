@@ -6,7 +6,8 @@ Rules
    that passes now and failed when it was last done: one quiet run mends nothing.
 2. In the simulator many seeds are tried without a trace of them. The first that fails, or else the first of
    all, is run once more for its report; a failure is made small, and lies beside the report as a scenario and
-   as a test.
+   as a test. The rerun uses the very record that was swept. If its outcome differs all the same, the swept
+   run is stored too, and decides the entry's outcome.
 3. Whatever is known is told at once, and nothing goes on until it is written down (`harness.night.conductor`
    does that): who is killed has lost nothing but what was under way.
 4. Ctrl-C and the end of the night's time are no failures: what there is by then is told, and judged.
@@ -30,16 +31,15 @@ from queue import SimpleQueue
 
 import msgspec
 
-from splitbrain.harness import assembly, command_line, store
-from splitbrain.harness.command_line import value
+from splitbrain.harness import assembly, store
 from splitbrain.harness.execution import Missing, execute
 from splitbrain.harness.night import plan, record
 from splitbrain.harness.night.record import EntryRecord, RunRecord
+from splitbrain.harness.options import SIMULATED_WORLD, rerun, resolve
 from splitbrain.harness.recorder import Unwritable
 from splitbrain.harness.simulation import scenario, shrink, sweep, words
+from splitbrain.harness.simulation.keep import keep_run
 from splitbrain.harness.store import Results, TestRecord
-
-SIMULATED_WORLD = "sim"
 
 SHRINK_SECONDS = 300.0
 """What a failure is made small in, at most: others wait."""
@@ -97,10 +97,10 @@ class Work:
         return time.monotonic() < self._deadline
 
     def _record(self) -> TestRecord:
-        return command_line.record(self._options, self.entry.workload, self.entry.nemesis)
+        return resolve.record(self._options, self.entry.workload, self.entry.nemesis)
 
-    def _run(self, test_record: TestRecord) -> RunRecord:
-        """Do one run, and write it down."""
+    def _run(self, test_record: TestRecord, failed: sweep.Swept | None = None) -> RunRecord:
+        """Do one run, and record it. `failed` is the swept run that it repeats, if that failed."""
         entry, done, began = self.entry, RunRecord(seed=test_record.seed), time.monotonic()
 
         def begun(directory: Path) -> None:
@@ -109,12 +109,14 @@ class Work:
             self._tell(entry)
 
         test = assembly.test_of(test_record)
-        world = command_line.world(self._options)
+        world = resolve.world(self._options)
         _, results = execute(test_record, test, world, self._root, sys.stdout, began=begun)
         done.seconds = round(time.monotonic() - began, 3)
         if (why := _cut_short(results)) is not None:
             self._interrupted(why)
         else:
+            if failed is not None and failed.result.outcome != results.outcome:
+                self._keep_failure(test_record, failed)
             done.outcome = results.outcome
             done.expected = entry.known is not None and entry.known.matches(results)
             if entry.outcome is None or entry.outcome in store.KEPT:
@@ -125,12 +127,11 @@ class Work:
     # --- In the simulator
 
     def _simulate(self) -> None:
-        seed, given = self._sweep(), self._record().extra
-        drawn = self._plan().record(self.entry.workload, seed)
-        self._options.splitbrain_seed, self._options.splitbrain_rate = seed, drawn.rate
-        self._options.splitbrain_setting = [f"{name}={setting}" for name, setting in drawn.extra.items()]
-        own = [name for name in drawn.extra if name not in given]
-        done = self._run(msgspec.structs.replace(self._record(), drawn=own))
+        common = sweep.Plan.from_options(self._options, [self.entry.workload])
+        failed = self._sweep(common)
+        swept = common.record(self.entry.workload, self.entry.seed if failed is None else failed.result.seed)
+        again = msgspec.structs.replace(swept, started=store.now(), command=rerun.command(swept))
+        done = self._run(again, failed)
         if (
             done.outcome not in (None, "setup failed", *store.KEPT)
             and done.folder is not None
@@ -138,33 +139,33 @@ class Work:
         ):
             self._shrink(self._root / done.folder)
 
-    def _plan(self) -> sweep.Plan:
-        """What all seeds of the entry have in common."""
-        given = self._record()
-        return sweep.Plan(
-            **given.shared(),
-            workloads=(given.workload,),
-            nemesis=given.nemesis,
-            nodes=len(given.nodes),
-            rate=value(self._options, "rate"),
-            time_limit=given.time_limit,
-        )
-
-    def _sweep(self) -> int:
-        """Try the seeds; returns the first that fails, or the first of all."""
-        entry, common, told = self.entry, self._plan(), time.monotonic()
+    def _sweep(self, common: sweep.Plan) -> sweep.Swept | None:
+        """Try the seeds, and return the first run that fails, if any."""
+        entry, told = self.entry, time.monotonic()
         entry.tried = 0
         for seed in range(entry.seed, entry.seed + entry.seeds):
             if entry.tried and not self._time():
                 break
-            tried = sweep.run_seed(common, entry.workload, seed)
+            tried = sweep.play_seed(common, entry.workload, seed)
             entry.tried += 1
-            if tried.failure is not None:
-                return seed
+            if tried.result.failure is not None:
+                return tried
             if time.monotonic() - told > _TOLD_SECONDS:
                 self._tell(entry)
                 told = time.monotonic()
-        return entry.seed
+        return None
+
+    def _keep_failure(self, test_record: TestRecord, failed: sweep.Swept) -> None:
+        """Store a swept run that its rerun did not repeat, and list it before the rerun."""
+        entry, result = self.entry, failed.result
+        run = RunRecord(seed=result.seed, outcome=result.outcome, seconds=round(result.seconds, 3))
+        entry.runs.insert(-1, run)
+        entry.outcome = result.outcome
+        entry.summary = f"{result.summary} (A rerun of seed {result.seed} had another outcome.)"
+        directory = store.create(self._root, test_record.name)
+        run.folder = directory.relative_to(self._root).as_posix()
+        self._tell(entry)
+        keep_run(directory, test_record, failed)
 
     def _shrink(self, folder: Path) -> None:
         """Put what is left of the failure beside its report."""

@@ -15,7 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.arguments import count, positive
+from splitbrain.harness.arguments import count
+from splitbrain.harness.options import SIMULATED_WORLD, WrongOption, add_options, changed, validate, value
 
 if TYPE_CHECKING:
     from splitbrain.harness.simulation.scenario import Scenario
@@ -47,8 +48,8 @@ def add(commands: Any) -> None:
         metavar="DIR",
         help="the folder for the scenarios of failures",
     )
-    _add_plan(sweep, workload="all")
-    sweep.set_defaults(run=_sweep)
+    add_options(sweep.add_argument, "sweep")
+    sweep.set_defaults(run=_sweep, splitbrain_world=SIMULATED_WORLD)
 
     replay = commands.add_parser("replay", help="run a scenario, and make its report")
     replay.add_argument("scenario", type=Path, metavar="SCENARIO", help="a scenario's JSON file")
@@ -65,83 +66,47 @@ def add(commands: Any) -> None:
         help="the most runs to try (default: 1500; 80 with real processes)",
     )
     shrink.add_argument("--out", type=Path, metavar="FILE", help="the file for the shrunk scenario")
-    _add_plan(shrink, workload="register")
-    shrink.set_defaults(run=_shrink)
+    of_seed = shrink.add_argument_group("options of the run, only with a SEED")
+    add_options(of_seed.add_argument, "shrink", store=_StoreAndNote)
+    shrink.set_defaults(run=_shrink, splitbrain_world=SIMULATED_WORLD, given=())
 
 
-def _add_plan(parser: argparse.ArgumentParser, workload: str) -> None:
-    parser.add_argument(
-        "--workload",
-        default=workload,
-        help=f"all, or comma-separated names, or module:Class (default: {workload})",
-    )
-    parser.add_argument("--nemesis", default="swarm", help="as for pytest; swarm: another mixture per seed")
-    parser.add_argument("--system", default="proconsul", help="also module:Class (default: proconsul)")
-    parser.add_argument("--agent", help="run this command as the system's agent")
-    parser.add_argument(
-        "--bug", default="", metavar="NAME", help="a known bug to put in; `splitbrain bugs` lists them"
-    )
-    parser.add_argument("--reads", default="consistent", choices=("consistent", "default", "stale"))
-    parser.add_argument("--datacenters", type=count, default=1)
-    parser.add_argument("--wan-latency", type=positive, default=0.0, metavar="MS")
-    parser.add_argument(
-        "--nodes", type=count, help="nodes in each datacenter (default: 5; with several datacenters: 3)"
-    )
-    parser.add_argument("--servers", type=count)
-    parser.add_argument("--concurrency", type=count, default=10)
-    parser.add_argument("--rate", type=positive, metavar="HZ")
-    parser.add_argument("--time-limit", type=positive, metavar="SECONDS")
-    parser.add_argument("--op-timeout", type=positive, default=5.0, metavar="SECONDS")
-    parser.add_argument("--setting", action="append", default=[], metavar="NAME=VALUE")
+class _StoreAndNote(argparse.Action):
+    """Stores an option's value, and adds the option to `given` even if the value is its default."""
+
+    def __call__(
+        self,
+        parser: argparse.ArgumentParser,
+        namespace: argparse.Namespace,
+        values: Any,
+        option_string: str | None = None,
+    ) -> None:
+        setattr(namespace, self.dest, values)
+        namespace.given = (*namespace.given, f"{option_string}={values}")
 
 
 def _plan(options: argparse.Namespace) -> Plan:
-    """Raises ValueError, UnknownName, NemesisError."""
+    """Return the plan of the workloads that the system promises.
+
+    Raises WrongOption, UnknownName, NemesisError.
+    """
     import msgspec
 
     from splitbrain import workloads
-    from splitbrain.harness import registry
     from splitbrain.harness.assembly import test_of, unpromised
     from splitbrain.harness.simulation.sweep import Plan
-    from splitbrain.harness.systems import is_setting, unknown_bug, unknown_setting
 
-    nodes = options.nodes or (5 if options.datacenters == 1 else 3)
-    if options.servers is not None and options.servers > nodes:
-        raise ValueError(f"--servers={options.servers}: there are only {nodes} nodes")
-    for setting in options.setting:
-        system = registry.system(options.system)
-        if why := unknown_setting(system, setting) if is_setting(setting) else "must be NAME=VALUE":
-            raise ValueError(f"--setting={setting}: {why}")
-    if options.bug and (why := unknown_bug(registry.system(options.system), options.bug)):
-        raise ValueError(f"--bug={options.bug}: {why}")
-    try:
-        agent = shlex.split(options.agent) if options.agent else None
-    except ValueError as error:
-        raise ValueError(f"--agent={options.agent}: {error}") from error
-    plan = Plan(
-        workloads=tuple(workloads.named(options.workload)),
-        nemesis=options.nemesis,
-        system=options.system,
-        agent=agent,
-        bug=options.bug,
-        reads=options.reads,
-        datacenters=options.datacenters,
-        wan_latency=options.wan_latency,
-        nodes=nodes * options.datacenters,
-        servers=options.servers or min(nodes, 5),
-        concurrency=options.concurrency,
-        rate=options.rate,
-        time_limit=options.time_limit,
-        operation_timeout=options.op_timeout,
-        extra=dict(setting.split("=", 1) for setting in options.setting),
-    )
+    validate.check(options)
+    if (unused := validate.unused_interval(options)) is not None:
+        raise WrongOption(unused)
+    plan = Plan.from_options(options, workloads.named(value(options, "workload")))
     refusals = {name: why for name in plan.workloads if (why := unpromised(test_of(plan.record(name, 0))))}
     promised = tuple(name for name in plan.workloads if name not in refusals)
     for name, why in refusals.items():
-        if options.workload != "all" or not promised:
-            raise ValueError(f"--workload={name}: {why}")
+        if value(options, "workload") != "all" or not promised:
+            raise WrongOption(f"--workload={name}: {why}")
     if refusals:
-        _say(f"skipped, since {options.system} does not promise them here: {', '.join(refusals)}")
+        _say(f"skipped, since {plan.system} does not promise them here: {', '.join(refusals)}")
     return msgspec.structs.replace(plan, workloads=promised)
 
 
@@ -177,7 +142,7 @@ def _sweep(options: argparse.Namespace) -> int:
 
     try:
         seeds, plan = parse_seeds(options.seeds), _plan(options)
-    except (ValueError, UnknownName, NemesisError) as error:
+    except (ValueError, WrongOption, UnknownName, NemesisError) as error:
         return _complain(f"splitbrain sweep: {error}", USAGE_ERROR)
     if options.on is not None and options.jobs is not None:
         return _complain(
@@ -289,11 +254,13 @@ def _shrink(options: argparse.Namespace) -> int:
                 return _complain("splitbrain shrink: a seed needs one --workload", USAGE_ERROR)
             record = plan.record(plan.workloads[0], int(options.scenario))
             path = Path(f"{workload(plan.workloads[0]).name}-{options.scenario}.json")
+        elif given := [*options.given, *changed(options, "shrink")]:
+            raise WrongOption(f"{given[0]}: it applies only to a seed; to change a scenario, edit {path}")
         else:
             scenario = read(path)
     except BrokenScenario as error:
         return _complain(f"splitbrain shrink: {error}", BROKEN_INPUT)
-    except (UnknownName, NemesisError, ValueError, OSError) as error:
+    except (WrongOption, UnknownName, NemesisError, ValueError, OSError) as error:
         return _complain(f"splitbrain shrink: {_plainly(error)}", USAGE_ERROR)
     out = options.out or path.with_suffix(".small.json")
     if not out.parent.is_dir():  # told before it takes minutes

@@ -21,7 +21,7 @@ from typing import Annotated, Any
 import msgspec
 
 from splitbrain.harness import fault_values, registry
-from splitbrain.harness.assembly import besides, checkers_here, test_of
+from splitbrain.harness.assembly import besides, checkers_here, record_of, test_of
 from splitbrain.harness.assembly import workload as workload_of
 from splitbrain.harness.faults import began_ns
 from splitbrain.harness.generator import Operation, nanoseconds
@@ -31,7 +31,7 @@ from splitbrain.harness.judge import judge, unanswered
 from splitbrain.harness.progress import Phases
 from splitbrain.harness.run import run_in
 from splitbrain.harness.simulation.script import Invocation, Scripted
-from splitbrain.harness.spec import Spec, node_names
+from splitbrain.harness.spec import BaseSpec, Spec, node_names
 from splitbrain.harness.store import KEPT, Results, TestRecord
 from splitbrain.harness.symptoms import symptoms
 from splitbrain.harness.test import Script, Test
@@ -72,7 +72,7 @@ class Departed(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
     delay_ms: Annotated[float, msgspec.Meta(ge=0)] = 0.0
 
 
-class Scenario(Spec, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """One run. Only the simulator repeats it exactly."""
 
     version: int = VERSION
@@ -112,11 +112,8 @@ class Scenario(Spec, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     def record(self, world: str) -> TestRecord:
         """The record of a run of it. Raises `registry.UnknownName`."""
-        return TestRecord(
+        spec = Spec(
             **self.shared(),
-            name=f"{workload_of(self.workload).name}-scenario",
-            started="",
-            command=[],
             seed=self.entropy,
             world=world,
             workload=self.workload,
@@ -124,8 +121,10 @@ class Scenario(Spec, frozen=True, kw_only=True, forbid_unknown_fields=True):
             nodes=node_names(self.nodes, self.datacenters),
             rate=self.rate,
             time_limit=self.time_limit,
-            promise="",
-            marks=[],
+        )
+        return msgspec.structs.replace(
+            record_of(spec),
+            name=f"{workload_of(self.workload).name}-scenario",
             **({} if world == "sim" else besides(registry.world(world), self.nemesis)),
         )
 

@@ -23,14 +23,17 @@ from pathlib import Path
 from random import Random
 from threading import Event
 from types import FrameType
+from typing import NamedTuple
 
 import msgspec
 
 from splitbrain.harness import capacity, registry
+from splitbrain.harness.assembly import record_of
 from splitbrain.harness.assembly import workload as workload_of
 from splitbrain.harness.faults import hits
+from splitbrain.harness.options import SIMULATED_WORLD, Options, options_for, resolve
 from splitbrain.harness.simulation.scenario import Scenario, Simulated, simulate_seed, write
-from splitbrain.harness.spec import Spec, node_names
+from splitbrain.harness.spec import BaseSpec, Spec, node_names
 from splitbrain.harness.store import KEPT, Outcome, TestRecord
 
 RATES = (10.0, 20.0, 20.0, 60.0, 200.0)
@@ -41,7 +44,7 @@ RUNS_OF_A_PROCESS = 100
 """Then others take their places: each run leaves some megabytes behind."""
 
 
-class Plan(Spec, frozen=True, kw_only=True):
+class Plan(BaseSpec, frozen=True, kw_only=True):
     """What all seeds of a sweep have in common."""
 
     workloads: tuple[str, ...]
@@ -51,27 +54,33 @@ class Plan(Spec, frozen=True, kw_only=True):
     rate: float | None = None
     """None: another for each seed, of `RATES`."""
     time_limit: float | None = None
+    """None: the workload's."""
+    interval: float | None = None
+
+    @classmethod
+    def from_options(cls, options: Options, workloads: Iterable[str]) -> Plan:
+        """Return the plan that validated options describe."""
+        given = resolve.fields(options)
+        swept = {option.field for option in options_for("sweep")} - {"workload"}
+        fields = {name: value for name, value in given.items() if name in swept}
+        return cls(**fields | {"workloads": tuple(workloads), "nodes": len(given["nodes"])})
 
     def record(self, workload: str, seed: int) -> TestRecord:
-        """The record of one run."""
-        defaults = workload_of(workload)
+        """Return the record of one run. The seed draws the rate and the settings that are left open."""
         random = Random(f"{seed}/knobs")
         knobs = registry.system(self.system).knobs(random)
-        return TestRecord(
-            **(self.shared() | {"extra": {**knobs, **self.extra}}),
-            name=f"{defaults.name}-{self.nemesis}",
-            started="",
-            command=[],
-            seed=seed,
-            world="sim",
-            workload=workload,
-            nemesis=self.nemesis,
-            nodes=node_names(self.nodes, self.datacenters),
-            rate=self.rate or random.choice(RATES),
-            time_limit=self.time_limit or defaults.time_limit,
-            promise="",
-            marks=[],
-        )
+        fields = msgspec.structs.asdict(self) | {
+            "seed": seed,
+            "world": SIMULATED_WORLD,
+            "workload": workload,
+            "nodes": node_names(self.nodes, self.datacenters),
+            "rate": self.rate or random.choice(RATES),
+            "time_limit": self.time_limit or workload_of(workload).time_limit,
+            "extra": {**knobs, **self.extra},
+        }
+        del fields["workloads"]
+        drawn = [name for name in knobs if name not in self.extra]
+        return msgspec.structs.replace(record_of(Spec(**fields)), drawn=drawn)
 
 
 class Seed(msgspec.Struct, frozen=True):
@@ -156,15 +165,28 @@ class Tally:
 
 
 def run_seed(plan: Plan, workload: str, seed: int) -> Seed:
-    """One run, in this process. A bug of the simulator's own is a failure, too."""
+    """Simulate one seed in this process. An exception in the simulator counts as a failure."""
+    return play_seed(plan, workload, seed).result
+
+
+class Swept(NamedTuple):
+    """A seed's result, with the whole run behind it."""
+
+    result: Seed
+    played: Simulated | None
+    """None if the simulator raised an exception."""
+
+
+def play_seed(plan: Plan, workload: str, seed: int) -> Swept:
+    """Like `run_seed`, but keep the history and the verdicts."""
     began = time.monotonic()
     try:
         played = simulate_seed(plan.record(workload, seed))
     except Exception as error:
         summary = "".join(traceback.format_exception(error)[-3:])
         failure = f"simulator: {type(error).__name__}"
-        return _without_result(workload, seed, failure, summary, time.monotonic() - began)
-    return Seed(
+        return Swept(_without_result(workload, seed, failure, summary, time.monotonic() - began), None)
+    result = Seed(
         workload,
         seed,
         played.results.outcome,
@@ -176,6 +198,7 @@ def run_seed(plan: Plan, workload: str, seed: int) -> Seed:
         played.seconds,
         time.monotonic() - began,
     )
+    return Swept(result, played)
 
 
 def died(workload: str, seed: int, summary: str, seconds: float) -> Seed:

@@ -8,9 +8,9 @@ import pytest
 
 from splitbrain import workloads
 from splitbrain.harness import registry
-from splitbrain.harness.command_line import NIGHTLY
 from splitbrain.harness.night import order, plan
 from splitbrain.harness.night.record import EntryRecord, NightRecord, PlanRecord, RunRecord
+from splitbrain.harness.options import NIGHTLY
 from splitbrain.harness.store import Outcome
 
 
@@ -77,6 +77,13 @@ def test_what_cannot_be_done_is_planned_and_skipped_with_its_reason(tmp_path: Pa
         ("set", "clock"): "clock:",
     }
     assert [entry.state for entry in made.entries].count("skipped") == 3
+
+
+def test_a_plan_may_have_the_nemeses_that_need_an_adapter(tmp_path: Path) -> None:
+    made = read(
+        tmp_path, '[[runs]]\nworld = "sim"\nworkload = "set"\nnemesis = ["membership", "maintenance"]'
+    )
+    assert [entry.state for entry in made.entries] == ["planned", "planned"]
 
 
 @pytest.mark.parametrize(

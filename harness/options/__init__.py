@@ -1,0 +1,383 @@
+"""The table of a run's options.
+
+`pytest harness/`, `splitbrain test`, `sweep`, `shrink`, `night` and the keys of a night's plan all take their
+options from `TABLE`. A command that a row does not list refuses the option.
+
+resolve   from parsed options to a `Spec`
+validate  rejects options that contradict each other, the system or the world
+rerun     from a `Spec` back to a command line
+"""
+
+from __future__ import annotations
+
+import argparse
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Literal, NoReturn, TypeAlias
+
+from splitbrain.harness.arguments import command, count, positive
+
+Command = Literal["test", "night", "plan", "sweep", "shrink"]
+"""A place where options are given. "test" includes pytest, and "plan" is a night's TOML file."""
+
+Options: TypeAlias = argparse.Namespace
+"""Options as argparse or pytest parsed them."""
+
+NIGHTLY = ("none", "partition", "kill", "pause", "partition,kill", "all")
+"""The nemeses of a night's built-in plan."""
+
+REAL_WORLD = "netns"
+SIMULATED_WORLD = "sim"
+IN_MEMORY = "memory"
+"""The name of both a world and the system that is made for it."""
+
+_EVERYWHERE: tuple[Command, ...] = ("test", "night", "plan", "sweep", "shrink")
+_IN_ANY_WORLD: tuple[Command, ...] = ("test", "night", "plan")
+"""The commands that are not tied to the simulator."""
+
+
+class WrongOption(Exception):
+    """An invalid option. The message names it and gives the reason."""
+
+
+def default_nodes(datacenters: int) -> int:
+    """Return the default number of nodes in each datacenter."""
+    return 5 if datacenters == 1 else 3
+
+
+def default_servers(nodes: int) -> int:
+    """Return the default number of servers in a datacenter of `nodes` nodes."""
+    return min(nodes, 5)
+
+
+def _unchanged(value: Any) -> Any:
+    return value
+
+
+@dataclass(frozen=True, slots=True)
+class Option:
+    """One row of the table."""
+
+    name: str
+    """The flag without its dashes, and the key in a night's plan."""
+    help: str
+    """`{default}` stands for the command's default."""
+    field: str | None = None
+    """The field of `Spec` that it sets. None for an option that does not describe a run."""
+    commands: tuple[Command, ...] = _EVERYWHERE
+    kind: Literal["value", "repeated", "flag"] = "value"
+    parse: Callable[[str], Any] = str
+    """Converts the typed text. Raises ArgumentTypeError."""
+    choices: tuple[str, ...] | None = None
+    metavar: str | None = None
+    default: Any = None
+    default_text: str = ""
+    """Describes a default of None, which is filled in later."""
+    defaults: Mapping[Command, Any] | None = None
+    """The defaults of the commands that have their own."""
+    world: str | None = None
+    """The world that takes this option. Giving the option selects that world."""
+    to_field: Callable[[Any], Any] = _unchanged
+    """Converts the parsed value to the field's value."""
+    from_field: Callable[[Any], Any] = _unchanged
+    """The inverse of `to_field`."""
+
+    @property
+    def destination(self) -> str:
+        """The attribute in `Options`. Its prefix avoids the options of other pytest plugins."""
+        return _destination(self.name)
+
+    def default_for(self, command: Command) -> Any:
+        """Return the value that the option has in `command` when it is not given."""
+        if self.kind != "value":
+            return [] if self.kind == "repeated" else False
+        return (self.defaults or {}).get(command, self.default)
+
+    def words(self, value: Any) -> list[str]:
+        """Return the command-line words that parse to `value`."""
+        if self.kind == "flag":
+            return [f"--{self.name}"] if value else []
+        values = value if self.kind == "repeated" else [value]
+        # A float keeps all its digits: a rounded rate or interval would give another run.
+        texts = (repr(one).removesuffix(".0") if isinstance(one, float) else str(one) for one in values)
+        return [f"--{self.name}={text}" for text in texts]
+
+
+TABLE: Sequence[Option] = (
+    Option(
+        "world",
+        "where nodes run: netns, docker, ssh, sim, memory, or module:Class (default: netns, else sim)",
+        field="world",
+        commands=_IN_ANY_WORLD,
+    ),
+    Option(
+        "image",
+        "the nodes' image in the docker world: an image name or the path of a Dockerfile (default: an "
+        "image with this project's agent, built from local files)",
+        field="image",
+        commands=_IN_ANY_WORLD,
+        world="docker",
+    ),
+    Option(
+        "containers",
+        "use these running containers (comma-separated names) as n1, n2, ...; test the system already "
+        "running in them, and restore them afterwards",
+        field="containers",
+        commands=_IN_ANY_WORLD,
+        world="docker",
+    ),
+    Option(
+        "hosts",
+        "the nodes of the ssh world: comma-separated ssh host names, or a file with an inventory or "
+        "the output of `vagrant ssh-config`",
+        field="hosts",
+        commands=_IN_ANY_WORLD,
+        world="ssh",
+    ),
+    Option(
+        "clocks",
+        "the clocks that --nemesis=clock changes in the ssh world; use the hosts' own clocks only on "
+        "dedicated machines (default: only the clocks of the system's processes)",
+        field="clocks",
+        commands=_IN_ANY_WORLD,
+        choices=("hosts",),
+        world="ssh",
+    ),
+    Option(
+        "system",
+        "the system under test: proconsul, etcd, redis, ..., memory, or module:Class (default: {default})",
+        field="system",
+        default="proconsul",
+    ),
+    Option(
+        "workload",
+        "all, or comma-separated: register, set, session, watch, lock, append, wr, bank, queue, gossip, "
+        "..., or module:Class (default: {default})",
+        field="workload",
+        default_text="register,set,gossip; in a night: all",
+        defaults={"sweep": "all", "shrink": "register"},
+    ),
+    Option(
+        "nemesis",
+        "none, all, swarm (another mixture for each seed), or comma-separated: partition, network, clock, "
+        "disk, broken-disk, power, crash-point, kill, pause, processor, memory, descriptors, membership, "
+        "maintenance, upgrade, or module:Class; with a target: kill:leader (default: {default})",
+        field="nemesis",
+        default="none",
+        defaults={"sweep": "swarm", "shrink": "swarm"},
+    ),
+    Option(
+        "interval",
+        "seconds from one fault to the next (default: about 15, or longer if the system needs it; in the "
+        "simulator, the seed draws it)",
+        field="interval",
+        parse=positive,
+        metavar="SECONDS",
+    ),
+    Option(
+        "nodes",
+        f"how many nodes in each datacenter (default: {default_nodes(1)}; with several datacenters: "
+        f"{default_nodes(2)})",
+        field="nodes",
+        parse=count,
+    ),
+    Option("servers", "how many of them are servers (default: all, at most 5)", field="servers", parse=count),
+    Option(
+        "datacenters",
+        "how many datacenters (default: {default})",
+        field="datacenters",
+        parse=count,
+        default=1,
+    ),
+    Option(
+        "wan-latency",
+        "one-way latency between datacenters, in milliseconds (default: the same as within one)",
+        field="wan_latency",
+        parse=positive,
+        metavar="MS",
+        from_field=lambda latency: latency or None,
+    ),
+    Option(
+        "concurrency",
+        "how many clients at a time (default: {default})",
+        field="concurrency",
+        parse=count,
+        default=10,
+    ),
+    Option(
+        "rate",
+        "operations per second of all clients (default: the workload's; in a sweep, the seed draws it)",
+        field="rate",
+        parse=positive,
+        metavar="HZ",
+    ),
+    Option(
+        "time-limit",
+        "seconds of the main phase (default: the workload's)",
+        field="time_limit",
+        parse=positive,
+        metavar="SECONDS",
+    ),
+    Option(
+        "seed",
+        "the seed for all random choices (default: a new one for each run)",
+        field="seed",
+        commands=("test", "night"),
+        parse=int,
+    ),
+    Option(
+        "store", "directory of the results (default: {default})", commands=("test", "night"), default="store"
+    ),
+    Option(
+        "reads",
+        "how clients read (default: {default})",
+        field="reads",
+        choices=("consistent", "default", "stale"),
+        default="consistent",
+    ),
+    Option(
+        "agent",
+        "run this command as the system's agent, instead of its own",
+        field="agent",
+        parse=command,
+        to_field=lambda text: shlex.split(text) or None,
+        from_field=lambda words: shlex.join(words) if words else None,
+    ),
+    Option(
+        "bug",
+        "put a known bug into the system (`splitbrain bugs` lists them)",
+        field="bug",
+        metavar="NAME",
+        default="",
+    ),
+    Option(
+        "op-timeout",
+        "seconds until an operation's outcome counts as unknown (default: 5)",
+        field="operation_timeout",
+        parse=positive,
+        metavar="SECONDS",
+        default=5.0,
+    ),
+    Option(
+        "nightly",
+        "do a night of runs in parallel, as `splitbrain night` does",
+        commands=("test",),
+        kind="flag",
+    ),
+    Option(
+        "plan",
+        "the runs of the night (default: every workload under every nemesis)",
+        commands=("test",),
+        metavar="FILE",
+    ),
+    Option(
+        "budget",
+        'how long the night may take: "8h" (default: what the plan says)',
+        commands=("test", "night"),
+        metavar="TIME",
+    ),
+    Option(
+        "stop-on-violation",
+        "end a run at the first event that breaks its promise, and keep the cluster for inspection",
+        field="stop_on_violation",
+        commands=("test",),
+        kind="flag",
+    ),
+    Option(
+        "setting",
+        "a setting for the system under test (may be repeated)",
+        field="extra",
+        kind="repeated",
+        metavar="NAME=VALUE",
+        to_field=lambda settings: dict(one.split("=", 1) for one in settings),
+        from_field=lambda extra: [f"{name}={setting}" for name, setting in extra.items()],
+    ),
+    Option(
+        "moment",
+        "start faults right after a leader election, or when a node logs a line with TEXT, instead of "
+        "at random times",
+        field="moment",
+        metavar="election|log:TEXT",
+        default="",
+    ),
+    Option(
+        "upgrade-to",
+        "the agent or settings that --nemesis=upgrade switches nodes to, one by one, before switching "
+        "back (may be repeated)",
+        field="upgrade_to",
+        kind="repeated",
+        metavar="PROGRAM|NAME=VALUE",
+    ),
+)
+
+
+def options_for(command: Command) -> list[Option]:
+    """Return the rows that `command` accepts."""
+    return [option for option in TABLE if command in option.commands]
+
+
+def names(command: Command = "test") -> list[str]:
+    """Return the names of the options that `command` accepts, such as "time-limit"."""
+    return [option.name for option in options_for(command)]
+
+
+def add_options(
+    add: Callable[..., Any], command: Command = "test", *, store: type[argparse.Action] | None = None
+) -> None:
+    """Declare the options of `command` through pytest's `addoption` or argparse's `add_argument`.
+
+    `store` replaces argparse's action for the options that take a single value.
+    """
+    for option in options_for(command):
+        default = option.default_for(command)
+        settings: dict[str, Any] = {
+            "dest": option.destination,
+            "default": default,
+            "help": option.help.format(default=option.default_text if default is None else default),
+            "action": {"flag": "store_true", "repeated": "append"}.get(option.kind, store or "store"),
+        }
+        if option.choices is not None:
+            settings["choices"] = option.choices
+        elif option.kind != "flag":
+            settings |= {"type": option.parse, "metavar": option.metavar or option.name.upper()}
+        add(f"--{option.name}", **settings)
+
+
+class _RaisingParser(argparse.ArgumentParser):
+    def error(self, message: str) -> NoReturn:
+        raise WrongOption(message.removeprefix("argument "))
+
+
+def parser(command: Command = "test") -> argparse.ArgumentParser:
+    """Return a parser of the options of `command` and no others. It raises WrongOption."""
+    made = _RaisingParser(add_help=False, allow_abbrev=False)
+    add_options(made.add_argument, command)
+    return made
+
+
+def parsed(words: Sequence[str], command: Command = "test") -> Options:
+    """Parse `words` as options of `command`. Raises WrongOption."""
+    return parser(command).parse_args(words)
+
+
+def value(options: Options, name: str) -> Any:
+    """Return the value of the option `name`; None if the command does not have that option."""
+    return getattr(options, _BY_DESTINATION[_destination(name)].destination, None)
+
+
+def changed(options: Options, command: Command = "test") -> list[str]:
+    """Return the options of `command` that differ from their defaults, as command-line words."""
+    return [
+        word
+        for option in options_for(command)
+        if (given := value(options, option.name)) not in (None, option.default_for(command))
+        for word in option.words(given)
+    ]
+
+
+def _destination(name: str) -> str:
+    return "splitbrain_" + name.replace("-", "_")
+
+
+_BY_DESTINATION = {option.destination: option for option in TABLE}

@@ -1,0 +1,90 @@
+"""From a `Spec` back to the command line that repeats the run."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+import sysconfig
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from splitbrain.harness.options import TABLE, default_nodes, default_servers, parser
+
+if TYPE_CHECKING:
+    from splitbrain.harness.spec import Spec
+
+TYPED = "splitbrain_typed"
+"""The attribute of pytest's options that holds the result of `typed`."""
+
+
+def command(spec: Spec, prefix: Sequence[str] | None = None) -> list[str]:
+    """Return the argv that repeats the run. It starts with `prefix`, by default `splitbrain test`."""
+    return [*(prefix or program()), *words(spec)]
+
+
+def words(spec: Spec) -> list[str]:
+    """Return the options that describe the run: its workload, its nemesis, and whatever is not a default."""
+    from splitbrain.harness.assembly import workload
+
+    nodes, defaults = len(spec.nodes) // spec.datacenters, workload(spec.workload)
+    # With --hosts or --containers, the default is one node for each of them.
+    placed = any(getattr(spec, option.field) for option in TABLE if option.world and option.field)
+    implied = {
+        "nodes": None if placed else default_nodes(spec.datacenters),
+        "servers": default_servers(nodes),
+        "rate": defaults.rate,
+        "time_limit": defaults.time_limit,
+    }
+    found = [f"--workload={spec.workload}", f"--nemesis={spec.nemesis}"]
+    for option in TABLE:
+        if option.field is None or option.field in ("workload", "nemesis"):
+            continue
+        given = nodes if option.field == "nodes" else option.from_field(getattr(spec, option.field))
+        if given != implied.get(option.field, option.default_for("test")):
+            found += option.words(given)
+    return found
+
+
+def alone() -> list[str]:
+    """Return the pytest arguments that run this suite and ignore the project in the current directory."""
+    harness = Path(__file__).parents[1]
+    return [
+        str(harness / "test_promises.py"),
+        f"--config-file={os.devnull}",
+        f"--rootdir={harness.parent}",
+        f"--confcutdir={harness}",
+        "-pno:cacheprovider",
+        # If installed, these plugins import their libraries at exit, which takes half a second.
+        "-pno:hypothesispytest",
+        "-pno:anyio",
+    ]
+
+
+def typed(arguments: Sequence[str], *, load_plugin: bool) -> list[str]:
+    """Return the command that started pytest with `arguments`, without the options of a run.
+
+    With `load_plugin`, the command loads the plugin early enough for pytest to accept those options.
+    """
+    ours = alone()
+    if list(arguments[: len(ours)]) == ours:
+        return [*program(), *parser().parse_known_args(arguments[len(ours) :])[1]]
+    plugin = ["-p", "splitbrain.harness.plugin"] if load_plugin else []
+    return [*_script("pytest", "pytest"), *plugin, *parser().parse_known_args(arguments)[1]]
+
+
+def program() -> list[str]:
+    """Return the words that start `splitbrain test` from the current directory."""
+    return [*_script("splitbrain", "splitbrain.harness.cli"), "test"]
+
+
+def _script(name: str, module: str) -> list[str]:
+    """Return the shortest way to start a console script of this Python from the user's shell."""
+    script = shutil.which(name, path=sysconfig.get_path("scripts"))
+    if script is None:
+        return [sys.executable, "-m", module]
+    if shutil.which(name) == script:
+        return [name]
+    here = Path.cwd()
+    return [str(Path(script).relative_to(here)) if Path(script).is_relative_to(here) else script]

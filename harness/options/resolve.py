@@ -1,0 +1,156 @@
+"""From parsed options to a `Spec`: choose the world, name the nodes and fill in the defaults.
+
+pytest loads this module before it parses its command line, so heavy modules are imported on first use.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cache
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from splitbrain.harness.options import (
+    IN_MEMORY,
+    REAL_WORLD,
+    SIMULATED_WORLD,
+    TABLE,
+    Options,
+    WrongOption,
+    default_nodes,
+    default_servers,
+    rerun,
+    value,
+)
+
+if TYPE_CHECKING:
+    from splitbrain.harness.spec import Spec
+    from splitbrain.harness.store import TestRecord
+    from splitbrain.harness.worlds import World
+
+
+def choose_world(options: Options) -> str | None:
+    """Set the world if the options name none: the world that another option implies, or else the real one.
+
+    If this machine lacks the real world, chooses the simulator and returns the reason.
+    """
+    if value(options, "world") is not None:
+        return None
+    missing = None
+    implied = [option.world for option in TABLE if option.world and value(options, option.name) is not None]
+    if implied:
+        chosen = implied[0]
+    elif value(options, "system") == IN_MEMORY:
+        chosen = IN_MEMORY
+    else:
+        missing = _probe_real_world()
+        chosen = REAL_WORLD if missing is None else SIMULATED_WORLD
+    options.splitbrain_world = chosen
+    return missing
+
+
+@cache
+def _probe_real_world() -> str | None:
+    """Return what this machine lacks for the real world, or None."""
+    from splitbrain.harness import registry
+
+    return registry.world(REAL_WORLD).missing()
+
+
+def world(options: Options) -> World:
+    """Return the world, configured with its options. Raises `registry.UnknownName`."""
+    from splitbrain.harness import registry
+    from splitbrain.harness.worlds import Configurable
+
+    made = registry.world(value(options, "world"))
+    if isinstance(made, Configurable):
+        made.options.update({name: value(options, name) for name in made.options})
+    return made
+
+
+def places(options: Options) -> Sequence[str] | None:
+    """Return the hosts or containers that the options name as nodes, or None. Raises SetupError."""
+    from splitbrain.harness.worlds import Configurable
+
+    chosen = world(options)
+    return chosen.places() if isinstance(chosen, Configurable) else None
+
+
+def adopts(options: Options) -> bool:
+    """Return whether the options name nodes on which the system already runs."""
+    from splitbrain.harness.worlds import Adopting
+
+    chosen = world(options)
+    return isinstance(chosen, Adopting) and chosen.adopts
+
+
+def nodes(options: Options) -> list[str]:
+    """Return the nodes' names, one datacenter after the other. By default each place is one node.
+
+    Raises SetupError if the places cannot be divided evenly among the datacenters.
+    """
+    from splitbrain.harness.spec import node_names
+    from splitbrain.harness.worlds import SetupError
+
+    there, datacenters = places(options), value(options, "datacenters")
+    if (number := value(options, "nodes")) is not None:
+        return node_names(number * datacenters, datacenters)
+    if there is None:
+        return node_names(default_nodes(datacenters) * datacenters, datacenters)
+    if len(there) % datacenters:
+        raise SetupError(
+            f"--datacenters={datacenters}: {len(there)} nodes cannot be divided evenly among them"
+        )
+    return node_names(len(there), datacenters)
+
+
+def fields(options: Options) -> dict[str, Any]:
+    """Return the fields of `Spec` that the options set, without the defaults that depend on the workload."""
+    given = {
+        option.field: option.to_field(parsed)
+        for option in TABLE
+        if option.field is not None and (parsed := value(options, option.name)) is not None
+    }
+    names = nodes(options)
+    return {"servers": default_servers(len(names) // given["datacenters"]), **given, "nodes": names}
+
+
+def spec(options: Options, workload: str, nemesis: str) -> Spec:
+    """Return the run of one workload under one nemesis. Raises `registry.UnknownName`."""
+    from splitbrain.harness import assembly
+    from splitbrain.harness.spec import Spec
+
+    defaults = assembly.workload(workload)
+    complete: dict[str, Any] = {
+        "seed": 0,
+        "rate": defaults.rate,
+        "time_limit": defaults.time_limit,
+        **fields(options),
+        "workload": workload,
+        "nemesis": nemesis,
+    }
+    return Spec(**complete)
+
+
+def record(options: Options, workload: str, nemesis: str) -> TestRecord:
+    """Return the record of a run that starts now: its `spec`, and what its nodes can do.
+
+    Raises WrongOption if the hosts have to be asked for their capabilities and do not respond.
+    """
+    from splitbrain.harness import assembly
+    from splitbrain.harness.store import now
+    from splitbrain.harness.worlds import SetupError
+
+    described = spec(options, workload, nemesis)
+    try:
+        capabilities = assembly.besides(world(options), nemesis)
+    except SetupError as error:
+        raise WrongOption(str(error)) from error
+    return msgspec.structs.replace(
+        assembly.record_of(described),
+        started=now(),
+        command=rerun.command(described, getattr(options, rerun.TYPED, None)),
+        adopted=adopts(options),
+        **capabilities,
+    )

@@ -1,0 +1,137 @@
+"""Rejects options that contradict each other, the system or the world. Every command uses these checks."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+
+from splitbrain.harness.options import IN_MEMORY, TABLE, Options, WrongOption, resolve, value
+
+
+def check(options: Options) -> None:
+    """Raise WrongOption if the options are invalid for every workload. The world must have been chosen."""
+    from splitbrain.harness import registry
+    from splitbrain.harness.worlds import SetupError
+
+    _check_faults(options)
+    try:
+        _check_world(options)
+        nodes = len(resolve.nodes(options)) // value(options, "datacenters")
+        _check_datacenters(options)
+        _check_settings(options)
+        _check_bug(options)
+    except (registry.UnknownName, SetupError) as error:
+        raise WrongOption(str(error)) from error
+    if (servers := value(options, "servers")) is not None and servers > nodes:
+        where = " in each datacenter" if value(options, "datacenters") > 1 else ""
+        raise WrongOption(f"--servers={servers}: there are only {nodes} nodes{where}")
+
+
+def check_night(options: Options) -> None:
+    """Raise WrongOption for an option of a night without `--nightly`, or of a single run with it."""
+    if value(options, "nightly"):
+        if value(options, "stop-on-violation"):
+            raise WrongOption("--stop-on-violation: a night runs unattended; leave it out, or --nightly")
+        return
+    for name in ("plan", "budget"):
+        if value(options, name) is not None:
+            raise WrongOption(f"--{name}: it has no effect without --nightly")
+
+
+def unused_interval(options: Options) -> str | None:
+    """Return a message if `--interval` is given and there are no faults.
+
+    `check` accepts that, because a night applies one interval to all its nemeses, including `none`.
+    """
+    if value(options, "interval") is not None and _nemeses(options) == {"none"}:
+        return "--interval: it has no effect without a --nemesis"
+    return None
+
+
+def _nemeses(options: Options) -> set[str]:
+    return {name.strip().partition(":")[0] for name in value(options, "nemesis").split(",")}
+
+
+def _check_faults(options: Options) -> None:
+    """Reject options that need another nemesis."""
+    nemeses = _nemeses(options)
+    if value(options, "moment") and nemeses == {"none"}:
+        raise WrongOption("--moment: it sets the timing of faults, so it needs a --nemesis")
+    if value(options, "upgrade-to") and not nemeses & {"upgrade", "all"}:
+        raise WrongOption("--upgrade-to: it has no effect without --nemesis=upgrade")
+
+
+def _check_settings(options: Options) -> None:
+    """Reject settings that the system does not have, and an upgrade to a program that does not exist."""
+    from splitbrain.harness import registry
+    from splitbrain.harness.systems import is_setting, unknown_setting
+
+    system = registry.system(value(options, "system"))
+    for setting in value(options, "setting"):
+        if why := unknown_setting(system, setting) if is_setting(setting) else "must be NAME=VALUE":
+            raise WrongOption(f"--setting={setting}: {why}")
+    for change in value(options, "upgrade-to"):
+        if why := unknown_setting(system, change) if is_setting(change) else _unrunnable(options, change):
+            raise WrongOption(f"--upgrade-to={change}: {why}")
+
+
+def _check_bug(options: Options) -> None:
+    """Reject a bug that the system cannot have."""
+    from splitbrain.harness import registry
+    from splitbrain.harness.systems import unknown_bug
+
+    if bug := value(options, "bug"):
+        if value(options, "agent") is not None:
+            raise WrongOption("--bug: known bugs are in the system's own agent, which --agent replaces")
+        if why := unknown_bug(registry.system(value(options, "system")), bug):
+            raise WrongOption(f"--bug={bug}: {why}")
+
+
+def _unrunnable(options: Options, command: str) -> str | None:
+    """Return why `command` cannot run, or None. Programs on other machines are not checked."""
+    try:
+        program = next(iter(shlex.split(command)), "")
+    except ValueError as error:
+        return str(error)
+    if resolve.world(options).foreign or shutil.which(program) is not None:
+        return None
+    advice = ": quote the whole command once" if " " in program else ""
+    return f"there is no program {program!r}{advice}"
+
+
+def _check_datacenters(options: Options) -> None:
+    """Reject datacenters that the system or the world does not support."""
+    from splitbrain.harness import registry
+
+    number, latency = value(options, "datacenters"), value(options, "wan-latency")
+    most = registry.system(value(options, "system")).datacenters_max
+    if number == 1 and latency is not None:
+        raise WrongOption("--wan-latency: there is one datacenter; add more, as in --datacenters=3")
+    if number > most:
+        raise WrongOption(f"--datacenters={number}: {value(options, 'system')} can have {most} at most")
+    if latency is not None and "delay" not in (chosen := resolve.world(options)).capabilities:
+        raise WrongOption(f"--wan-latency: the {chosen.name} world cannot delay traffic between nodes")
+
+
+def _check_world(options: Options) -> None:
+    """Reject another world's options, more nodes than places, and a system that cannot run in the world."""
+    from splitbrain.harness import registry
+    from splitbrain.harness.worlds import Configurable
+
+    chosen = resolve.world(options)
+    taken = chosen.options if isinstance(chosen, Configurable) else {}
+    for option in TABLE:
+        if option.world and value(options, option.name) is not None and option.name not in taken:
+            raise WrongOption(f"--{option.name}: the {chosen.name} world has no use for it")
+    if resolve.adopts(options) and value(options, "agent") is not None:
+        raise WrongOption("--agent: the nodes run a system already, and nothing else is started there")
+    there, wanted = resolve.places(options), value(options, "nodes")
+    if there is not None and wanted is not None and wanted * value(options, "datacenters") > len(there):
+        raise WrongOption(f"--nodes={wanted}: there are only {len(there)}: {', '.join(there)}")
+    name, system = value(options, "world"), value(options, "system")
+    registry.system(system)
+    if name != system and IN_MEMORY in (name, system) and ":" not in name + system:
+        raise WrongOption(
+            f"--system={system} cannot run in --world={name}: the memory world and the memory system work "
+            f"only together; use --system={IN_MEMORY} with --world={IN_MEMORY}, or neither"
+        )

@@ -1,0 +1,35 @@
+"""Writes a run that a sweep simulated in memory into the store, like any other run."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from splitbrain.harness import registry, store
+from splitbrain.harness.assembly import checkers_of, described, test_of, write_sources
+from splitbrain.harness.history import History, encode
+from splitbrain.harness.judge import conclude
+from splitbrain.harness.simulation import scenario
+from splitbrain.harness.simulation.sweep import Swept
+from splitbrain.harness.store import ProblemRecord, TestRecord
+
+
+def keep_run(directory: Path, record: TestRecord, swept: Swept) -> None:
+    """Write the run's record, history, scenario, verdicts and report into `directory`.
+
+    If the simulator raised an exception, the history is empty. Raises StoreError.
+    """
+    test, played = test_of(record), swept.played
+    if played is None:
+        history, problems = History([]), [ProblemRecord(kind="harness", message=swept.result.summary)]
+    else:
+        history, problems = played.history, played.results.problems
+    with store.at_work(directory):
+        store.write_test(directory, described(record, test, registry.world(record.world)))
+        write_sources(directory, test)
+        try:
+            (directory / "history.jsonl").write_bytes(b"".join(map(encode, history.ops)))
+            if played is not None:
+                scenario.write(played.scenario, directory / "scenario.json")
+        except OSError as error:
+            raise store.unwritable(directory, error) from error
+        conclude(directory, history, checkers_of(test), problems, test.nemesis.safety_only)

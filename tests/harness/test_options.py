@@ -1,0 +1,190 @@
+"""The table of options: every command turns the same options into the same run, or refuses them."""
+
+from __future__ import annotations
+
+import sys
+
+import msgspec
+import pytest
+
+from splitbrain.harness import options, store
+from splitbrain.harness.cli import main
+from splitbrain.harness.night import plan, work
+from splitbrain.harness.options import TABLE, WrongOption, rerun, resolve, validate
+from splitbrain.harness.simulation import scenario, sweep
+from splitbrain.harness.spec import Spec
+
+SAMPLES = {
+    "world": {"world": "sim"},
+    "system": {"system": "splitbrain.harness.systems.proconsul:Proconsul"},
+    "workload": {"workload": "set"},
+    "nemesis": {"nemesis": "pause:leader"},
+    "interval": {"interval": 1.23456789},
+    "nodes": {"nodes": 7},
+    "servers": {"servers": 3},
+    "datacenters": {"datacenters": 2},
+    "wan-latency": {"wan-latency": 12.5, "datacenters": 2},
+    "concurrency": {"concurrency": 3},
+    "rate": {"rate": 12.3456789},
+    "time-limit": {"time-limit": 1234567},
+    "reads": {"reads": "stale"},
+    "agent": {"agent": "python 'my agent.py'"},
+    "bug": {"bug": "AppliesByChance"},
+    "op-timeout": {"op-timeout": 0.5},
+    "setting": {"setting": "raft_trailing_logs=7"},
+    "moment": {"moment": "log:a b"},
+    "upgrade-to": {"upgrade-to": "raft_trailing_logs=9", "nemesis": "upgrade"},
+}
+"""For each option that a simulated run takes, a value that is not its default, with the options it needs."""
+
+BASE = {"workload": "register", "nemesis": "kill"}
+SEED = 3
+"""A seed that draws settings."""
+ROWS = {option.name: option for option in TABLE}
+
+
+class Captured(BaseException):
+    """Stops a command when it is about to run a record. A sweep would swallow an Exception."""
+
+
+def capture(record, *_, **__):
+    raise Captured(record)
+
+
+def captured(function, *arguments):
+    with pytest.raises(Captured) as stopped:
+        function(*arguments)
+    return stopped.value.args[0]
+
+
+def spec_of(record):
+    return Spec(**{name: getattr(record, name) for name in Spec.__struct_fields__})
+
+
+def spec_from(words):
+    parsed = options.parsed(words)
+    resolve.choose_world(parsed)
+    return resolve.spec(parsed, options.value(parsed, "workload"), options.value(parsed, "nemesis"))
+
+
+def exit_code(arguments):
+    try:
+        return main(arguments)
+    except SystemExit as ended:
+        return ended.code
+
+
+def test_each_field_of_a_spec_has_one_option() -> None:
+    assert sorted(option.field for option in TABLE if option.field) == sorted(Spec.__struct_fields__)
+
+
+def test_each_option_of_a_simulated_night_has_a_sample_and_is_an_option_of_sweep_and_shrink() -> None:
+    assert {option.name for option in options.options_for("plan") if not option.world} == set(SAMPLES)
+    assert set(options.names("sweep")) == set(options.names("shrink")) == set(SAMPLES) - {"world"}
+
+
+@pytest.mark.parametrize("name", SAMPLES)
+def test_a_night_reruns_the_record_that_it_swept(name, tmp_path, monkeypatch) -> None:
+    keys = {"world": "sim", **BASE, **SAMPLES[name]}
+    path = tmp_path / "night.toml"
+    path.write_text(
+        "[[runs]]\n" + "".join(f"{key} = {msgspec.json.encode(keys[key]).decode()}\n" for key in keys)
+    )
+    (entry,) = plan.read(path, [], seed=SEED).entries
+    swept = []
+
+    def fail(record):
+        swept.append(record)
+        raise RuntimeError("the seed fails")
+
+    monkeypatch.setattr(sweep, "simulate_seed", fail)
+    monkeypatch.setattr(work, "execute", capture)
+    job = work.Job(entry=entry, store=str(tmp_path), seconds=600)
+    again = captured(work.Work(job, lambda entry: None).do)
+
+    assert swept == [msgspec.structs.replace(again, started="", command=[])]
+    assert again.drawn
+    assert spec_from(again.command[len(rerun.program()) :]) == spec_of(again)
+    field = ROWS[name].field
+    typed = getattr(spec_from([f"--{key}={value}" for key, value in keys.items()]), field)
+    if name == "setting":
+        assert typed.items() <= again.extra.items()
+    else:
+        assert getattr(again, field) == typed
+
+
+@pytest.mark.parametrize("name", options.names("sweep"))
+def test_sweep_and_shrink_run_what_test_runs(name, tmp_path, monkeypatch) -> None:
+    words = [f"--{key}={value}" for key, value in (BASE | {"rate": 20} | SAMPLES[name]).items()]
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(sweep, "simulate_seed", capture)
+    monkeypatch.setattr(scenario, "simulate_seed", capture)
+    swept = captured(main, ["sweep", f"--seeds={SEED}", "--jobs=1", *words])
+    assert captured(main, ["shrink", str(SEED), *words]) == swept
+    drawn = [f"--setting={setting}={swept.extra[setting]}" for setting in swept.drawn]
+    assert spec_of(swept) == spec_from(["--world=sim", f"--seed={SEED}", *drawn, *words])
+
+
+def test_the_rerun_command_has_the_options_of_other_worlds() -> None:
+    words = ["--containers=a,b,c,d,e,f", "--nodes=5", "--seed=0", "--stop-on-violation"]
+    spec = spec_from(["--workload=set", *words])
+    assert set(rerun.words(spec)) == {"--workload=set", "--nemesis=none", "--world=docker", *words}
+
+
+def test_each_command_keeps_its_defaults() -> None:
+    defaults = {
+        command: [options.value(options.parsed([], command), name) for name in ("workload", "nemesis")]
+        for command in ("test", "night", "sweep", "shrink")
+    }
+    assert defaults == {
+        "test": [None, "none"],
+        "night": [None, "none"],
+        "sweep": ["all", "swarm"],
+        "shrink": ["register", "swarm"],
+    }
+
+
+@pytest.mark.parametrize("command", [["sweep", "--seeds=0"], ["shrink", "0"]])
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["--world=netns"],
+        ["--image=debian"],
+        ["--stop-on-violation"],
+        ["--wan-latency=20"],
+        ["--upgrade-to=raft_trailing_logs=9"],
+        ["--interval=2", "--nemesis=none"],
+        ["--moment=election", "--nemesis=none"],
+        ["--bug=AppliesByChance", f"--agent={sys.executable}"],
+    ],
+)
+def test_the_simulator_refuses_an_option_that_cannot_apply(command, words, capsys) -> None:
+    assert exit_code([*command, *words]) == 64
+    assert words[0].partition("=")[0] in capsys.readouterr().err.splitlines()[-1]
+
+
+@pytest.mark.parametrize("word", ["--nodes=3", "--nemesis=swarm", "--setting=a=1"])
+def test_shrinking_a_file_refuses_the_options_of_a_seed(word, capsys) -> None:
+    assert main(["shrink", "scenario.json", word]) == 64
+    assert f"{word}: it applies only to a seed" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "words", [["--plan=night.toml"], ["--budget=1h"], ["--stop-on-violation", "--nightly"]]
+)
+def test_options_of_a_night_and_of_a_single_run_do_not_mix(words) -> None:
+    with pytest.raises(WrongOption, match=words[0].partition("=")[0]):
+        validate.check_night(options.parsed(words))
+
+
+def test_a_plan_refuses_seeds_outside_the_simulator(tmp_path) -> None:
+    path = tmp_path / "night.toml"
+    path.write_text('[[runs]]\nsystem = "memory"\nseeds = 5\n')
+    with pytest.raises(plan.PlanError, match="seeds: only the simulator"):
+        plan.read(path, [], seed=0)
+
+
+def test_the_record_keeps_the_options_of_the_world(tmp_path) -> None:
+    parsed = options.parsed(["--world=docker", "--image=debian", "--seed=1"])
+    store.write_test(tmp_path, resolve.record(parsed, "set", "none"))
+    assert store.read_test(tmp_path).image == "debian"
