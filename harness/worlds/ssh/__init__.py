@@ -16,6 +16,8 @@ A host needs an SSH server, Python, and root by login or sudo. Nothing is instal
 keeper ends the init, with which the kernel ends all that runs below it, and heals. The same happens if the
 keeper itself is killed. Another run gets the host as soon as the one before has no connection.
 
+`hosts` reads `--hosts`: Ansible inventories (`inventory*`) and SSH configurations (`ssh_config`, `openssh`).
+
 Programs go there once (`delivery`), into folders named by their contents, below /var/cache/splitbrain.
 `boot` is sent each time: it takes what is missing, and hands over. A node's home, /var/lib/splitbrain/n1 for
 one, is gone after the run. `splitbrain clean --machines` removes the rest (`leftovers`, `sweep`).

@@ -6,6 +6,7 @@ Everything here blocks: the cluster calls it on threads.
 from __future__ import annotations
 
 import os
+import shlex
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -14,7 +15,8 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.ssh.hosts import Host
+from splitbrain.harness.worlds.ssh import known_hosts
+from splitbrain.harness.worlds.ssh.host import Host
 
 CONNECT_SECONDS = 10.0
 """For each step of a connection's making."""
@@ -27,6 +29,56 @@ _CHUNK_BYTES = 1 << 16
 
 class Lost(Exception):
     """The host cannot be reached now. The message says why."""
+
+
+class _UntrustedKey(Exception):
+    """The host's key is unknown, changed or revoked. The message has the remedy."""
+
+
+class _HostKeyCheck:
+    """A host key policy for paramiko that accepts what ssh accepts, including host certificates."""
+
+    def __init__(self, host: Host) -> None:
+        self._host = host
+        self._known = known_hosts.find(host)
+
+    def make_transport(self, sock: Any, **options: Any) -> Any:
+        """Return a transport that asks the server for a type of key that known_hosts can confirm."""
+        import paramiko
+
+        types = {kind for kind, _ in self._known.plain}
+
+        def rank(algorithm: str) -> int:
+            if "-cert-" in algorithm:
+                return 1 if self._known.authorities else 3
+            return 0 if ("ssh-rsa" if algorithm.startswith("rsa-") else algorithm) in types else 2
+
+        class Transport(paramiko.Transport):  # type: ignore[misc]
+            @property
+            def preferred_keys(self) -> tuple[str, ...]:
+                return tuple(sorted(super().preferred_keys, key=rank))
+
+        return Transport(sock, **options)
+
+    def missing_host_key(self, client: Any, name: str, key: Any) -> None:
+        """Raise _UntrustedKey unless the key may be used."""
+        host, known, blob = self._host, self._known, key.asbytes()
+        if known.is_revoked(blob):
+            raise _UntrustedKey(f"the host key of {host.endpoint} is revoked in known_hosts")
+        if any(blob == one for _, one in known.plain):
+            return
+        if key.public_blob is not None and known.is_certified(key.public_blob.key_blob, host):
+            return
+        if known.plain:
+            raise _UntrustedKey(
+                f"{host.endpoint} has another host key than known_hosts says: if it was reinstalled, remove "
+                f"the old key (ssh-keygen -R '{known_hosts.lookup_name(host)}')"
+            )
+        if host.strict:
+            raise _UntrustedKey(
+                f"the host key of {host.endpoint} is not confirmed yet: connect once by hand (ssh -p "
+                f"{host.port} {host.user}@{host.hostname})"
+            )
 
 
 class Remote:
@@ -89,11 +141,8 @@ class Remote:
         import paramiko
 
         client = paramiko.SSHClient()
-        for file in host.known:
-            with suppress(OSError):
-                client.load_system_host_keys(str(Path(file).expanduser()))
-        if not host.strict:
-            client.set_missing_host_key_policy(paramiko.AutoAddPolicy())
+        check = _HostKeyCheck(host)
+        client.set_missing_host_key_policy(check)  # the client knows no keys, so it passes every one to this
         keys = [path for path in (str(Path(key).expanduser()) for key in host.keys) if os.path.exists(path)]
         where = f"{host.hostname}:{host.port}"
         try:
@@ -107,13 +156,10 @@ class Remote:
                 timeout=self._patience,
                 banner_timeout=self._patience,
                 auth_timeout=self._patience,
+                transport_factory=check.make_transport,
             )
-        except paramiko.BadHostKeyException:
-            self._refuse(
-                client,
-                f"{where} has another host key than known_hosts says: if it was reinstalled, remove the old "
-                f"key (ssh-keygen -R '{_known_as(host)}')",
-            )
+        except _UntrustedKey as error:
+            self._refuse(client, str(error))
         except paramiko.AuthenticationException as error:
             self._refuse(
                 client,
@@ -124,12 +170,6 @@ class Remote:
             client.close()
             raise Lost(f"no way leads to {where} from the host before it: {error.text}") from error
         except paramiko.SSHException as error:
-            if "not found in known_hosts" in str(error):
-                self._refuse(
-                    client,
-                    f"the host key of {where} is not confirmed yet: connect once by hand (ssh -p {host.port} "
-                    f"{host.user}@{host.hostname})",
-                )
             client.close()
             raise Lost(f"{where} does not speak SSH as it should: {error}") from error
         except EOFError as error:
@@ -149,7 +189,7 @@ class Remote:
         import paramiko
 
         if host.command is not None:
-            return paramiko.ProxyCommand(host.command)
+            return paramiko.ProxyCommand(shlex.join(["sh", "-c", f"exec {host.command}"]))  # as ssh does
         if host.jump is not None:
             before = self._connect(host.jump)
             way = before.get_transport().open_channel(
@@ -222,7 +262,3 @@ def as_socket(channel: Any) -> socket.socket:
     inward.start()
     threading.Thread(target=carry_out, daemon=True).start()
     return ours
-
-
-def _known_as(host: Host) -> str:
-    return host.hostname if host.port == 22 else f"[{host.hostname}]:{host.port}"

@@ -1,208 +1,200 @@
-"""Which hosts `--hosts` means, and how each is reached.
+"""Reads the value of `--hosts`, without connecting to any host. docs/hosts.md describes the formats.
 
-    --hosts=web1,root@10.0.0.2,web3:2222      by name, as `ssh` knows them: ~/.ssh/config holds
-    --hosts=FILE                              an inventory, or what `vagrant ssh-config` prints
+    web1,root@10.0.0.2,web3:2222      names, resolved through ~/.ssh/config
+    FILE                              an SSH configuration, or an Ansible inventory (a file or a directory)
+    FILE:db,web1                      only these groups and hosts of the file
 
-A file with `Host` lines is read as `ssh -F` reads it: the nodes are its hosts, in their order, but for those
-that are only on the way to others (`ProxyJump`). In any other file each line is a host, and `name=value`
-behind it says more (`_NAMES`); what Ansible's inventories say of hosts is understood, too. Groups in brackets
-are only headings.
+Each format yields candidates. `openssh` resolves them, and those that are bastions are then removed.
 """
 
 from __future__ import annotations
 
-import getpass
 import logging
+import os
 import re
-import shlex
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
-from glob import glob
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds.ssh import openssh, ssh_config
+from splitbrain.harness.worlds.ssh.host import Host
+from splitbrain.harness.worlds.ssh.host_files import check_count, quote, read_text
+from splitbrain.harness.worlds.ssh.inventory_hosts import Candidate, InventoryHosts
 
-_NAMES = {
-    "address": "address",
-    "python": "python",
-    "ansible_python_interpreter": "python",
-    "host": "hostname",
-    "ansible_host": "hostname",
-    "port": "port",
-    "ansible_port": "port",
-    "user": "user",
-    "ansible_user": "user",
-    "key": "identityfile",
-    "ansible_ssh_private_key_file": "identityfile",
-    "known_hosts": "userknownhostsfile",
-    "jump": "proxyjump",
-}
-"""What may stand behind a host, and what it means: a setting of ssh_config(5), or one of `Host`'s own."""
+__all__ = ["Host", "HostList", "library", "load", "read"]
 
-_HERE = Path("~/.ssh/config")
-_WORD = re.compile(
-    r"""(?:(?P<user>[^@]+)@)?
-        (?:\[(?P<bracketed>[^@\]]+)\] | (?P<bare>[^@:]*:[^@:]*:[^@]*) | (?P<plain>[^@:\[\]]+))
-        (?::(?P<port>\d+))?""",
-    re.VERBOSE,
+_FILE_SUFFIXES = (".ini", ".yml", ".yaml", ".json", ".toml", ".conf", ".cfg", ".txt")
+_SSH_OR_SECTION = re.compile(
+    r"^[ \t]*+(?:\[|(?:host|match|include)(?:[ \t]*+=[ \t]*+|[ \t]++)(?![^\s=]*+=)[^\s#;])",
+    re.IGNORECASE | re.MULTILINE,
 )
-"""With a port, an address of IPv6 has to be in brackets."""
 
 
 @dataclass(frozen=True)
-class Host:
-    """One machine, and how to get there."""
+class HostList:
+    """The hosts that become nodes, in order."""
 
-    name: str
-    """As its user calls it."""
-    hostname: str
-    port: int = 22
-    user: str = field(default_factory=getpass.getuser)
-    keys: tuple[str, ...] = ()
-    """Files."""
-    known: tuple[str, ...] = ("~/.ssh/known_hosts", "/etc/ssh/ssh_known_hosts")
-    """Files of host keys."""
-    strict: bool = True
-    """Whether a host whose key nobody knows is refused."""
-    jump: Host | None = None
-    """The host behind which it is."""
-    command: str | None = None
-    """Whose standard streams lead there."""
-    address: str | None = None
-    """Where the other nodes find it; None if that is to be found out."""
-    python: str = "python3"
-
-    def ssh(self, *options: str) -> list[str]:
-        """The command that gets there as the harness does."""
-        words = ["ssh", *options, "-p", str(self.port)]
-        for key in self.keys:
-            words += ["-i", key]
-        settings = {"UserKnownHostsFile": " ".join(self.known)}
-        if not self.strict:
-            settings["StrictHostKeyChecking"] = "no"
-        if self.jump is not None:
-            settings["ProxyCommand"] = shlex.join(self.jump.ssh("-W", "%h:%p")).replace("%%", "%%%%")
-        if self.command is not None:
-            settings["ProxyCommand"] = self.command
-        for name, value in settings.items():
-            words += ["-o", f"{name}={value}"]
-        return [*words, f"{self.user}@{self.hostname}"]
+    hosts: tuple[Host, ...]
+    notes: tuple[str, ...]
+    """One line for each host that was left out and each setting that was ignored."""
 
 
 def library() -> Any:
-    """paramiko. SetupError if it is not installed."""
+    """Import paramiko. Raises SetupError if it is not installed."""
     try:
         import paramiko
     except ModuleNotFoundError as error:
         raise SetupError("the ssh world needs paramiko: pip install 'splitbrain[ssh]'") from error
-    # It would tell users of each port that is closed. What matters is raised, too.
+    # paramiko logs every closed port. It also raises every error that matters.
     logging.getLogger("paramiko").addHandler(logging.NullHandler())
     return paramiko
 
 
-def read(said: str) -> tuple[Host, ...]:
-    """What `--hosts` means. SetupError if it means nothing."""
-    path = Path(said).expanduser()
+def read(value: str) -> tuple[Host, ...]:
+    """Return the hosts that `--hosts=value` names. Raises SetupError."""
+    return load(value).hosts
+
+
+def load(value: str) -> HostList:
+    """Return the hosts that `--hosts=value` names, with notes for the user. Raises SetupError."""
     try:
-        text = path.read_text() if path.is_file() else None
-    except (OSError, UnicodeDecodeError) as error:
-        raise SetupError(f"--hosts={said}: it cannot be read: {error}") from error
-    if text is None and "/" in said:
-        raise SetupError(f"--hosts={said}: there is no such file")
-    if text is None:
-        found = [_named(word.strip(), {}, said) for word in said.split(",") if word.strip()]
-    elif re.search(r"^\s*Host\s", text, re.MULTILINE | re.IGNORECASE):
-        config = _config(path)
-        names = [name for name in config.get_hostnames() if not set(name) & set("*?!")]
-        in_order = sorted(names, key=lambda name: _first(name, text))
-        found = [_resolved(name, config.lookup(name), config) for name in in_order]
-        on_the_way = {host.jump.name for host in found if host.jump is not None}
-        found = [host for host in found if host.name not in on_the_way]
-    else:
-        found = list(_inventory(path, text))
-    if not found:
-        raise SetupError(f"--hosts={said}: there are no hosts in it")
-    twice = {host.name for host in found if [one.name for one in found].count(host.name) > 1}
-    if twice:
-        raise SetupError(f"--hosts={said}: {', '.join(sorted(twice))} is there twice")
-    return tuple(found)
+        with openssh.Resolver() as resolver:
+            return _Reader(f"--hosts={value}", resolver).read(value)
+    except OSError as error:
+        raise SetupError(f"{error.filename or value}: it cannot be read: {error.strerror}") from error
 
 
-def _first(name: str, text: str) -> int:
-    found = re.search(rf"^\s*Host\s.*(?<!\S){re.escape(name)}(?!\S)", text, re.MULTILINE | re.IGNORECASE)
-    return found.start() if found else len(text)
+class _Reader:
+    """The state of one call of `load`."""
 
+    def __init__(self, where: str, resolver: openssh.Resolver) -> None:
+        self._where = where
+        self._resolver = resolver
+        self._notes: list[str] = []
 
-def _inventory(path: Path, text: str) -> Iterator[Host]:
-    for number, line in enumerate(text.splitlines(), 1):
-        words = line.partition("#")[0].partition(";")[0].split()
-        if not words or words[0].startswith("["):
-            continue
-        settings = {}
-        for word in words[1:]:
-            name, equals, value = word.partition("=")
-            if not equals or name not in _NAMES:
-                raise SetupError(
-                    f"{path}:{number}: {word!r} is none of {', '.join(f'{one}=' for one in _NAMES)}"
-                )
-            settings[_NAMES[name]] = value
-        yield _named(words[0], settings, f"{path}:{number}")
-
-
-def _named(word: str, settings: Mapping[str, str], where: str, config: Any = None) -> Host:
-    """`[user@]name[:port]`, with more settings; `config` knows the rest, by default ~/.ssh/config."""
-    parts = _WORD.fullmatch(word)
-    if parts is None:
-        raise SetupError(f"{where}: {word!r} is no host: [user@]name[:port]")
-    port = settings.get("port", "22")
-    if not port.isdigit():
-        raise SetupError(f"{where}: port={port} is no number")
-    said = {name: value for name, value in parts.groupdict().items() if value is not None}
-    name = next(said.pop(form) for form in ("bracketed", "bare", "plain") if form in said)
-    config = config or _config(_HERE)
-    return _resolved(name, {**config.lookup(name), **said, **settings}, config)
-
-
-def _resolved(name: str, settings: Mapping[str, Any], config: Any) -> Host:
-    """From settings as ssh_config(5) has them, in small letters."""
-    host: dict[str, Any] = {"name": name, "hostname": settings.get("hostname", name)}
-    host |= {one: settings[one] for one in ("user", "address", "python") if one in settings}
-    if "port" in settings:
-        host["port"] = int(settings["port"])
-    if keys := settings.get("identityfile"):
-        host["keys"] = (keys,) if isinstance(keys, str) else tuple(keys)
-    if known := settings.get("userknownhostsfile"):
-        host["known"] = tuple(known.split())
-    host["strict"] = settings.get("stricthostkeychecking", "ask") not in ("no", "off", "accept-new")
-    if (command := settings.get("proxycommand", "none")) != "none":
-        host["command"] = command
-    if (jumps := settings.get("proxyjump", "none")) != "none":
-        way = None
-        for jump in jumps.split(","):
-            way = _behind(_named(jump, {}, f"the way to {name}", config), way)
-        host["jump"] = way
-    return Host(**host)
-
-
-def _behind(host: Host, jump: Host | None) -> Host:
-    return host if jump is None else Host(**{**vars(host), "jump": jump})
-
-
-def _config(path: Path) -> Any:
-    """The file as paramiko reads it, but for `Include`, which it does not know."""
-    return library().SSHConfig.from_text("\n".join(_lines(path.expanduser())))
-
-
-def _lines(path: Path) -> Iterator[str]:
-    if not path.is_file():
-        return
-    for line in path.read_text().splitlines():
-        words = line.replace("=", " ", 1).split()
-        if words[:1] and words[0].lower() == "include":
-            for pattern in words[1:]:
-                # Relative names are of the user's own folder, wherever the file is.
-                for included in sorted(glob(str(Path("~/.ssh").expanduser() / Path(pattern).expanduser()))):
-                    yield from _lines(Path(included))
+    def read(self, value: str) -> HostList:
+        file, selection = os.path.expanduser(value), ""
+        if not os.path.exists(file) and not re.search(r":[0-9]+(,|$)", file):
+            file, _, selection = file.partition(":")
+        if os.path.exists(file):
+            hosts = self._read_file(Path(file), _split(selection))
+        elif "/" in value.replace("ssh://", "") or file.endswith(_FILE_SUFFIXES):
+            raise SetupError(f"{self._where}: there is no such file")
         else:
-            yield line
+            hosts = self._read_names(_split(value))
+        if not hosts:
+            raise SetupError(": ".join([self._where, "there are no hosts in it", *self._notes[-1:]]))
+        first: dict[object, Host] = {}
+        for host in hosts:
+            if (other := first.setdefault(_machine(host), host)) is not host:
+                self._notes.append(f"{host.name} has the address of {other.name}: a run needs two machines")
+        return HostList(tuple(hosts), tuple(dict.fromkeys(self._notes)))
+
+    def _read_names(self, words: Sequence[str]) -> list[Host]:
+        check_count(len(words), "--hosts")
+        targets = [openssh.parse_destination(word, self._where) for word in words]
+        names = [target.destination for target in targets]
+        if twice := sorted({name for name in names if names.count(name) > 1}):
+            raise SetupError(f"{self._where}: {', '.join(twice)} is there twice")
+        return self._resolve([Candidate(one.destination, one, self._where) for one in targets], names)
+
+    def _read_file(self, path: Path, selection: Sequence[str]) -> list[Host]:
+        text = None if path.is_dir() else read_text(path)
+        found = _SSH_OR_SECTION.search(text or "")
+        if text is not None and found and not found[0].endswith("[") and not text.startswith("#!"):
+            return self._read_ssh_config(path, text, selection)
+        inventory = InventoryHosts(path, text, self._notes)
+        groups = inventory.labels()
+        names = self._select(groups, selection)
+        self._find_bastions(groups.keys() - set(names), inventory.candidate)
+        return self._resolve([one for one in map(inventory.candidate, names) if one is not None], selection)
+
+    def _read_ssh_config(self, path: Path, text: str, selection: Sequence[str]) -> list[Host]:
+        self._resolver.add_config(path, text)
+        directives = ssh_config.parse(path, text)
+        declared = ssh_config.declared_names(directives, self._notes)
+        patterns = [line.words for line in directives if line.keyword == "host" and line.words != ["*"]]
+        for name in selection:  # a name that the file has only as a pattern
+            if not set(name) & set("*?!") and any(ssh_config.has_match(name, one) for one in patterns):
+                declared.setdefault(name, [])
+        check_count(len(declared), str(path))
+        names = self._select(dict.fromkeys(declared, ()), selection)
+        if not names:
+            self._notes.append(f"if its Host lines are patterns, add the names: {path}:db1,db2")
+        candidates = {name: Candidate(name, openssh.Target(name, (), path), str(path)) for name in declared}
+        self._find_bastions(declared.keys() - set(names), candidates.get)
+        hosts: list[Host] = []
+        first: dict[object, Host] = {}
+        for host in self._resolve([candidates[name] for name in names], selection):
+            keys = [(line.where, _machine(host)) for line in declared[host.name]]
+            if other := next((first[key] for key in keys if key in first), None):
+                self._notes.append(f"{host.name} is another name of {other.name}")
+            else:
+                hosts.append(host)
+            for key in keys:
+                first.setdefault(key, other or host)
+        return hosts
+
+    def _select(self, groups: Mapping[str, Collection[str]], selection: Sequence[str]) -> list[str]:
+        """Return the hosts whose name or group matches a pattern, but no negated one."""
+        chosen = set() if any(not one.startswith("!") for one in selection) else set(groups)
+        for pattern in sorted(selection, key=lambda one: one.startswith("!")):
+            matching = {
+                name
+                for name in groups
+                if any(ssh_config.has_match(one, [pattern.lstrip("!")]) for one in (name, *groups[name]))
+            }
+            if not matching:
+                raise SetupError(f"{self._where}: the file has no host in or named {quote(pattern)}")
+            chosen = chosen - matching if pattern.startswith("!") else chosen | matching
+        return [name for name in groups if name in chosen]
+
+    def _find_bastions(self, unselected: Iterable[str], find: Callable[[str], Candidate | None]) -> None:
+        """Resolve the hosts that are not selected, because their bastions may be."""
+        for name in sorted(unselected):
+            with suppress(SetupError):  # a selection is the remedy for hosts that cannot be resolved
+                if candidate := find(name):
+                    self._resolver.resolve(name, candidate.target, candidate.where)
+
+    def _resolve(self, candidates: Sequence[Candidate], named: Collection[str]) -> list[Host]:
+        """Resolve the candidates, and remove the bastions that the command line has not `named`."""
+        resolved: list[tuple[Candidate, Host]] = []
+        for candidate in candidates:
+            try:
+                host = self._resolver.resolve(candidate.name, candidate.target, candidate.where)
+            except openssh.JumpLoop:
+                # Ansible's options do not reach the jump host's own ssh, so only the bastion has this loop.
+                if candidate.target.config is not None or candidate.name in named:
+                    raise
+                self._notes.append(f"{candidate.name} is not a node: it is its own jump host")
+                continue
+            host = replace(host, address=candidate.overrides.get("address"))
+            resolved.append((candidate, replace(host, python=candidate.overrides.get("python", host.python))))
+        bastions = {(name.lower(), port) for name, port in self._resolver.bastions}
+        # A bastion's other names have its address.
+        bastions |= {
+            (host.hostname, host.port) for _, host in resolved if (host.name.lower(), None) in bastions
+        }
+        hosts = []
+        for candidate, host in resolved:
+            names = (host.name.lower(), candidate.target.destination.lower(), host.hostname)
+            if not bastions & {(host.hostname, host.port), *((name, None) for name in names)}:
+                hosts.append(host)
+            elif host.name in named:
+                self._notes.append(f"{host.name} is a bastion, and a node only because --hosts names it")
+                hosts.append(host)
+            else:
+                self._notes.append(f"{host.name} is not a node: it is a bastion for other hosts")
+        return hosts
+
+
+def _split(words: str) -> list[str]:
+    return [word.strip() for word in words.split(",") if word.strip()]
+
+
+def _machine(host: Host) -> object:
+    """Return a key that is equal for two names of one machine."""
+    return host.hostname, host.port, host.command, host.jump and _machine(host.jump)

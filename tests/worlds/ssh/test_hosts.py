@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import argparse
+import getpass
 from pathlib import Path
 
 import pytest
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.ssh import hosts
+from splitbrain.harness.worlds.ssh import hosts, hosts_command
 from splitbrain.harness.worlds.ssh.hosts import Host
 
 VAGRANT = """
@@ -109,3 +111,186 @@ def test_a_mistake_is_told_with_its_line(text: str, said: str, tmp_path: Path) -
 def test_a_host_may_be_an_address(word: str, hostname: str, port: int) -> None:
     (host,) = hosts.read(word)
     assert (host.hostname, host.port) == (hostname, port)
+
+
+def write(directory: Path, files: str | dict[str, str]) -> str:
+    """Write the files, and return the path of the first."""
+    files = {"file": files} if isinstance(files, str) else files
+    for name, text in files.items():
+        (directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text)
+    return str(directory / next(iter(files)))
+
+
+def listed(value: str) -> str:
+    return "; ".join(host.describe().replace(f" {getpass.getuser()}@", " me@") for host in hosts.read(value))
+
+
+DB = "[db]\ndb1 ansible_host=192.0.2.1"
+GATE = "Host gate\n HostName 192.0.2.9\n"
+GROUPS = "[db]\ndb1\ndb2\n[web]\nweb1\n[servers:children]\ndb\n"
+BEHIND = "[db]\ndb1\n[edge]\ngate ansible_host=192.0.2.9\n"
+YAML = "all:\n  hosts:\n    db1:\n"
+
+
+@pytest.mark.parametrize(
+    ("files", "expected"),
+    [
+        (f"{DB}\n[all:vars]\nansible_user=deploy", "db1 deploy@192.0.2.1:22"),
+        ("db1 ansible_host=\"192.0.2.1\" ansible_user='deploy'", "db1 deploy@192.0.2.1:22"),
+        (f"{DB}\n[leader]\ndb1", "db1 me@192.0.2.1:22"),
+        (f"{DB} role=primary ansible_become=true", "db1 me@192.0.2.1:22"),
+        ("db1 ansible_ssh_host=h ansible_ssh_port=1 ansible_ssh_user=u", "db1 u@h:1"),
+        (f"{DB} ansible_user=new\n[all:vars]\nansible_ssh_user=old", "db1 old@192.0.2.1:22"),
+        (f"{DB} port=5432 ansible_port=2", "db1 me@192.0.2.1:2"),
+        ("[db]\ndb[08:10:2]-[a:a]:23", "db08-a me@db08-a:23; db10-a me@db10-a:23"),
+        ("[db]\n[2001:db8::1]:23", "2001:db8::1 me@[2001:db8::1]:23"),
+        (f"localhost ansible_connection=local\n{DB}", "db1 me@192.0.2.1:22"),
+        ("[db]\nhost ansible_port=2\n[db:vars]\nhost = x", "host me@host:2"),
+        (f"{YAML}      ansible_port: 1\n      secret: !vault x", "db1 me@db1:1"),
+        ('{\n\t"all": {"hosts": {"db1": null}}}', "db1 me@db1:22"),
+        ({"i": DB, "group_vars/db/a.yml": "ansible_user: u", "host_vars/db1": ""}, "db1 u@192.0.2.1:22"),
+        # Bastions of an inventory.
+        (f"{BEHIND}[all:vars]\nansible_ssh_common_args='-o ProxyJump=u@192.0.2.9'", "db1 me@db1:22"),
+        (f"{BEHIND}[all:vars]\nansible_ssh_extra_args=-J gate", "db1 me@db1:22"),
+        (
+            f"{BEHIND}[all:vars]\nansible_ssh_common_args='-o ProxyCommand=\"ssh -W %h:%p -q u@192.0.2.9\"'",
+            "db1 me@db1:22",
+        ),
+        ("db1 jump=gate\ngate", "db1 me@db1:22"),
+        # SSH configurations.
+        ("Host db1 first\n HostName a\nHost db2 second\n HostName b", "db1 me@a:22; db2 me@b:22"),
+        ("Host db1 db2\n HostName %h.example", "db1 me@db1.example:22; db2 me@db2.example:22"),
+        ("Host db1 # the first\n HostName a # lab\n Port 1 # lab", "db1 me@a:1"),
+        ('host="db1"\nPORT = 1\nMatch host db1\n User u', "db1 u@db1:1"),
+        ("Host db1 db2 !db2\n Port 1", "db1 me@db1:1"),
+        (
+            {
+                "f": "Host x*\n Include other\nHost db1\n HostName a",
+                ".ssh/other": "Host db1 db2\n HostName b",
+            },
+            "db1 me@a:22",
+        ),
+        ({"f": "Include other", ".ssh/other": "Host db1\n HostName b"}, "db1 me@b:22"),
+        (f"Host db1\n ProxyJump gate,inner\n{GATE}Host inner", "db1 me@db1:22"),
+        (f"Host db1\n ProxyJump 192.0.2.9\n{GATE}", "db1 me@db1:22"),
+        ("Host db1\n ProxyJump gate\nHost door gate\n HostName 192.0.2.9", "db1 me@db1:22"),
+        *(
+            (f"Host db1\n ProxyCommand {command}\n{GATE}", "db1 me@db1:22")
+            for command in (
+                "ssh -W %h:%p gate",
+                "/usr/bin/ssh -q -l db1 u@gate nc %h %p 2>/dev/null",
+                "ssh 192.0.2.9 -W [%h]:%p",
+                "sh -c 'exec ssh -i key gate -W %h:%p'",
+                "nc -X 5 -x gate:1080 %h %p",
+                "socat - PROXY:192.0.2.9:%h:%p,proxyport=3128",
+            )
+        ),
+        (f"Host db1\n{GATE}Host *\n ProxyCommand ssh -W %h:%p gate", "db1 me@db1:22"),
+        (
+            "Host a\n HostName ::1\n Port 1\n ProxyJump b\nHost b\n HostName ::1\n Port 2",
+            "a me@[::1]:1",
+        ),
+    ],
+)
+def test_a_file_yields_the_hosts_that_its_own_tool_sees(files, expected, tmp_path) -> None:
+    assert listed(write(tmp_path, files)) == expected
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "latin-1"])
+@pytest.mark.parametrize("text", ["[db]\ndb1:1", f"{YAML}      ansible_port: 1", "Host db1\n Port 1"])
+def test_encodings_and_line_endings_change_nothing(text, encoding, tmp_path) -> None:
+    (tmp_path / "file").write_text(f"# Büro\n{text}\n", encoding, newline="\r\n")
+    assert listed(str(tmp_path / "file")) == "db1 me@db1:1"
+
+
+@pytest.mark.parametrize(
+    ("files", "error"),
+    [
+        (f'{YAML}      ansible_host: "{{{{ ip }}}}"', "host 'db1': ansible_host is a template"),
+        (f"{YAML}      ansible_user: !vault x", "ansible_user is encrypted"),
+        (f"{YAML}      ansible_port: [1]", "ansible_port is a value of type list"),
+        ({"i": DB, "group_vars/all": "$ANSIBLE_VAULT;1.1"}, "all: it is encrypted.*ansible-inventory"),
+        ("plugin: amazon.aws.aws_ec2", "dynamic inventory.*ansible-inventory"),
+        ({"ec2.py": "#!/bin/sh\nhost x"}, "dynamic inventory.*ansible-inventory"),
+        (f"{DB} port=5432", "file:2: port= is ambiguous.*ansible_port="),
+        (f"{DB}\n[db:vars]\nansible_user=u # ours", "file:4: Ansible reads the comment as part"),
+        (f"{DB}\n[dbs:vars]\nansible_user=u", "file:3: the group 'dbs' is not defined"),
+        ("[db]\n127.0.0.1:1\n127.0.0.1:2", "file:3: '127.0.0.1' is there twice"),
+        ("[a:children]\nb\n[b:children]\na", "contains itself"),
+        ("all: &a\n  children:\n    x: *a", "contains itself"),
+        ("all:\n  hosts:\n    - db1", "hosts: expected lines of the form `name:`"),
+        ("all:\n  hosts:\n   a:\n  b: [", "file:4: invalid YAML"),
+        pytest.param("all: " + "[" * 600, "nested too deeply", id="deep"),
+        ("db[1:999999999]", "more hosts than the limit"),
+        ("db[3:1]", "is not a range"),
+        ("[db]\n-oProxyCommand", "is not a host name"),
+        ("[db]\ndb\x1b[2J", r"'db\\x1b\[2J' is no host"),
+        ("Host db1\n Prot 22", "file: line 2: Bad configuration option: prot"),
+        ("Host db*\n Port 1", "no hosts in it.*file:db1,db2"),
+        ("Host a\n ProxyJump b\nHost b\n ProxyJump a", "form a loop"),
+        ({".ssh/loop": "Include loop\nHost a"}, "includes are nested"),
+    ],
+)
+def test_what_cannot_be_resolved_is_refused_in_one_line(files, error, tmp_path) -> None:
+    with pytest.raises(SetupError, match=error) as raised:
+        hosts.read(write(tmp_path, files))
+    assert str(raised.value).isprintable()
+
+
+def test_reading_runs_no_command_and_writes_no_file(tmp_path) -> None:
+    mark = tmp_path / "mark"
+    config = write(tmp_path, {"config": f'Host db1\nMatch host * !EXEC="touch {mark}"\n Port 1'})
+    for value in (config, write(tmp_path, f"db1 ansible_ssh_args='-F {config}'")):
+        with pytest.raises(SetupError, match="config:2: Match exec would run a command"):
+            hosts.read(value)
+    hosts.read(write(tmp_path, f"db1 ansible_ssh_args='-v -E {mark} -o \"ProxyCommand touch {mark}\"'"))
+    assert not mark.exists()
+
+
+def test_every_host_that_is_left_out_has_a_note(tmp_path) -> None:
+    files = {"i": f"{BEHIND}localhost ansible_connection=local\n[db:vars]\nansible_ssh_args=-J gate\nrole=x"}
+    notes = hosts.load(write(tmp_path, files | {"ansible.cfg": "[defaults]\nremote_user = u"})).notes
+    assert notes == (
+        f"{tmp_path}/i: ignored variables: 'role'",
+        f"{tmp_path}/ansible.cfg is not read: repeat its remote_user in the inventory",
+        "'localhost' is not a node: its ansible_connection is 'local'",
+        "gate is not a node: it is a bastion for other hosts",
+    )
+
+
+def test_a_selection_takes_groups_names_and_exclusions(tmp_path) -> None:
+    file = write(tmp_path, GROUPS)
+    for selection, names in {"servers": "db1 db2", "web*,db2": "db2 web1", "!db": "web1"}.items():
+        assert [host.name for host in hosts.read(f"{file}:{selection}")] == names.split()
+    with pytest.raises(SetupError, match="no host in or named 'bd'"):
+        hosts.read(f"{file}:bd")
+    assert listed(write(tmp_path, "Host db*\n Port 1") + ":db7") == "db7 me@db7:1"
+
+
+def test_a_bastion_stays_out_when_a_selection_omits_the_hosts_behind_it(tmp_path) -> None:
+    assert listed(write(tmp_path, f"Host db1\n ProxyJump gate\n{GATE}Host db2") + ":!db1") == "db2 me@db2:22"
+
+
+def test_a_directory_is_one_inventory(tmp_path) -> None:
+    write(tmp_path, {"d/1": DB, "d/2.yml": "db:\n  hosts: db2", "d/group_vars/db": "ansible_port: 1"})
+    assert listed(str(tmp_path / "d")) == "db1 me@192.0.2.1:1; db2 me@db2:1"
+
+
+def test_a_proxy_command_gets_the_user_and_port_of_the_command_line(home) -> None:
+    (home / ".ssh" / "config").write_text("Host web1\n HostName a\n ProxyCommand via %r %h %p %n 100%%")
+    assert hosts.read("admin@web1:2222")[0].command == "via admin a 2222 web1 100%"
+
+
+def test_the_command_prints_hosts_and_notes_apart(tmp_path, capsys) -> None:
+    parser = argparse.ArgumentParser()
+    hosts_command.add(parser.add_subparsers())
+    options = parser.parse_args(["hosts", write(tmp_path, f"Host db1\n User u\n ProxyJump gate\n{GATE}")])
+    assert options.run(options) == 0
+    assert capsys.readouterr() == (
+        "db1 u@db1:22\n",
+        "splitbrain hosts: gate is not a node: it is a bastion for other hosts\n",
+    )
+    options.hosts = "hosts.ini"
+    assert options.run(options) == 65
+    assert "there is no such file" in capsys.readouterr().err

@@ -1,0 +1,50 @@
+"""Text and size limits that the readers of inventories and SSH configurations share."""
+
+from __future__ import annotations
+
+import codecs
+from pathlib import Path
+
+from splitbrain.harness.worlds import SetupError
+
+FILE_BYTES_MAX = 1 << 20
+HOSTS_MAX = 1000
+NESTING_MAX = 16
+"""Of groups, includes and jump hosts. OpenSSH has the same limit for includes."""
+
+
+def read_text(path: Path) -> str:
+    """Read a file in UTF-8 or UTF-16, with any line ending. Raises SetupError.
+
+    Bytes of other encodings, which occur in comments, become lone surrogates.
+    """
+    try:
+        with path.open("rb") as file:
+            data = file.read(FILE_BYTES_MAX + 1)
+    except OSError as error:
+        raise SetupError(f"{path}: it cannot be read: {error.strerror}") from error
+    if len(data) > FILE_BYTES_MAX:
+        raise SetupError(f"{path}: it is larger than the limit of 1 MiB: list only the hosts of the test")
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        text = data.decode("utf-16", "replace")
+    elif b"\0" in data[:2]:
+        text = data.decode("utf-16-le" if data[0] else "utf-16-be", "replace")
+    else:
+        text = data.decode("utf-8", "surrogateescape")
+    if "\0" in text:
+        raise SetupError(f"{path}: it is not a text file: save it as UTF-8")
+    # Concatenated files have a byte-order mark in the middle.
+    return text.replace("\ufeff", "").replace("\r\n", "\n").replace("\r", "\n")
+
+
+def check_count(count: int, where: str) -> None:
+    """Raise SetupError if `count` hosts are too many."""
+    if count > HOSTS_MAX:
+        raise SetupError(f"{where}: more hosts than the limit of {HOSTS_MAX:,}: list only those of the test")
+
+
+def quote(value: object) -> str:
+    """Format a value from a file for a message: on one line, escaped, and short."""
+    if not isinstance(value, str):
+        return f"a value of type {type(value).__name__}"
+    return repr(value) if len(value) <= 80 else f"{value[:80]!r}..."

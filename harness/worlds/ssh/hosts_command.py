@@ -1,0 +1,34 @@
+"""`splitbrain hosts HOSTS`: print the nodes that `--hosts=HOSTS` would test, without connecting to them."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from typing import Any
+
+_BROKEN_INPUT = 65
+
+
+def add(commands: Any) -> None:
+    """Add the command to the subparsers of `splitbrain`."""
+    parser = commands.add_parser("hosts", help="list the machines that --hosts means; connects to nothing")
+    parser.add_argument(
+        "hosts",
+        metavar="HOSTS",
+        help="names separated by commas, an Ansible inventory, or an SSH configuration; FILE:GROUP selects",
+    )
+    parser.set_defaults(run=_run)
+
+
+def _run(options: argparse.Namespace) -> int:
+    from splitbrain.harness.worlds import SetupError
+    from splitbrain.harness.worlds.ssh import hosts
+
+    try:
+        found = hosts.load(options.hosts)
+    except SetupError as error:
+        sys.stderr.write(f"splitbrain hosts: {error}\n")
+        return _BROKEN_INPUT
+    sys.stderr.writelines(f"splitbrain hosts: {note}\n" for note in found.notes)
+    sys.stdout.writelines(f"{host.describe()}\n" for host in found.hosts)
+    return 0

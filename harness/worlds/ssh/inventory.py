@@ -1,0 +1,147 @@
+"""The hosts, groups and variables of an Ansible inventory, and the precedence of the variables.
+
+The rules are those of ansible-core. tests/worlds/ssh/test_host_references.py compares the two.
+"""
+
+from __future__ import annotations
+
+import re
+import string
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from graphlib import CycleError, TopologicalSorter
+
+from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds.ssh.host_files import HOSTS_MAX, check_count, quote
+from splitbrain.harness.worlds.ssh.openssh import split_destination
+
+_RANGE = re.compile(r"\[(?:([0-9]{0,9}):([0-9]{1,9})|([a-zA-Z]):([a-zA-Z]))(?::([0-9]{1,9}))?\]")
+_PATTERN_LENGTH_MAX = 512
+
+
+@dataclass(frozen=True)
+class Variable:
+    """A value and the place that sets it."""
+
+    value: object
+    where: str
+
+
+Variables = dict[str, Variable]
+
+
+@dataclass
+class Group:
+    parents: set[str] = field(default_factory=set)
+    variables: Variables = field(default_factory=dict)
+
+
+@dataclass
+class Entry:
+    """A host of the inventory."""
+
+    where: str
+    user: str | None
+    """From `user@name`."""
+    port: str | None
+    """From `name:port`."""
+    groups: set[str] = field(default_factory=set)
+    variables: Variables = field(default_factory=dict)
+    options: Variables = field(default_factory=dict)
+    """splitbrain's own options, such as `port=`, which only a host's line in an INI file can have."""
+
+
+class Inventory:
+    """The content of one or more inventory files. Hosts are in the order of their first appearance."""
+
+    def __init__(self, notes: list[str]) -> None:
+        self.hosts: dict[str, Entry] = {}
+        self.groups: dict[str, Group] = {"all": Group(), "ungrouped": Group()}
+        self.notes = notes
+
+    def add_group(self, name: str) -> Group:
+        """Return the group, which is created if it is new."""
+        return self.groups.setdefault(name, Group())
+
+    def add_hosts(self, pattern: str, group: str, where: str) -> Iterator[Entry]:
+        """Add the hosts of `[user@]name[:port]`, whose name may contain ranges. Raises SetupError."""
+        for word in expand_ranges(pattern, where):
+            user, name, port = split_destination(word, where)
+            if name not in self.hosts:
+                self.hosts[name] = Entry(where, user, port)
+                check_count(len(self.hosts), where)
+                if port is not None:
+                    self.hosts[name].variables["ansible_port"] = Variable(port, where)
+            entry = self.hosts[name]
+            if port not in (None, entry.port) or user not in (None, entry.user):
+                raise SetupError(
+                    f"{where}: {quote(name)} is there twice, with different ports or users: give each "
+                    "machine its own name, and set ansible_host"
+                )
+            entry.groups.add(group)
+            yield entry
+
+    def rank_groups(self, where: str) -> list[str]:
+        """Return the groups in the order in which their variables apply: by depth, priority and name."""
+        depths: dict[str, int] = {}
+        parents = {
+            name: group.parents | ({"all"} if name != "all" else set()) for name, group in self.groups.items()
+        }
+        try:
+            for name in TopologicalSorter(parents).static_order():
+                depths[name] = max((depths[parent] + 1 for parent in parents[name]), default=0)
+        except CycleError as error:
+            raise SetupError(f"{where}: the group {quote(error.args[1][0])} contains itself") from error
+        return sorted(self.groups, key=lambda name: (depths[name], self._priority(name), name))
+
+    def _priority(self, group: str) -> int:
+        priority = self.groups[group].variables.get("ansible_group_priority", Variable(1, ""))
+        if not isinstance(priority.value, int | str) or not re.fullmatch(r"-?\d{1,9}", str(priority.value)):
+            raise SetupError(f"{priority.where}: ansible_group_priority must be an integer")
+        return int(priority.value)
+
+    def groups_of(self, host: str) -> set[str]:
+        """Return the groups that contain the host, directly or through children."""
+        left = [*(self.hosts[host].groups - {"all", "ungrouped"} or ["ungrouped"]), "all"]
+        found = set()
+        while left:
+            if (name := left.pop()) not in found:
+                found.add(name)
+                left += self.groups[name].parents
+        return found
+
+    def variables_of(
+        self, host: str, ranked: list[str], load: Callable[[str, str], Mapping[str, Variable]]
+    ) -> Variables:
+        """Merge the host's variables. `load("group_vars", name)` returns those of the files of that name."""
+        own = self.groups_of(host)
+        groups = [name for name in ranked if name in own]
+        layers = [
+            *(self.groups[name].variables for name in groups),
+            *(load("group_vars", name) for name in groups),
+            self.hosts[host].variables,
+            load("host_vars", host),
+        ]
+        return {name: variable for layer in layers for name, variable in layer.items()}
+
+
+def expand_ranges(pattern: str, where: str) -> list[str]:
+    """Expand `db[01:03]`, `db-[a:c]` and `db[0:10:2]`. Raises SetupError."""
+    if len(pattern) > _PATTERN_LENGTH_MAX:
+        raise SetupError(f"{where}: {quote(pattern)} is too long for a host name")
+    names, position = [""], 0
+    for found in _RANGE.finditer(pattern):
+        first, last, first_letter, last_letter, step = found.groups()
+        if first_letter:
+            start, stop = string.ascii_letters.index(first_letter), string.ascii_letters.index(last_letter)
+        else:
+            start, stop = int(first or 0), int(last)
+        width = len(first) if first and first.startswith("0") else 1
+        if start > stop or int(step or 1) == 0 or (width > 1 and width != len(last)):
+            raise SetupError(f"{where}: {found[0]} is not a range: write [1:5], [01:10], [a:c] or [1:9:2]")
+        numbers = range(start, stop + 1, int(step or 1))[: HOSTS_MAX + 1]
+        check_count(len(names) * len(numbers), where)
+        values = [string.ascii_letters[n] if first_letter else str(n).zfill(width) for n in numbers]
+        names = [name + pattern[position : found.start()] + value for name in names for value in values]
+        position = found.end()
+    return [name + pattern[position:] for name in names]

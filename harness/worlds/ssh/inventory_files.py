@@ -1,0 +1,304 @@
+"""Parsers of Ansible's inventory files: INI, YAML, and the directories group_vars and host_vars."""
+
+from __future__ import annotations
+
+import ast
+import json
+import os
+import re
+import shlex
+import warnings
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds.ssh.host_files import NESTING_MAX, quote, read_text
+from splitbrain.harness.worlds.ssh.inventory import Inventory, Variable, Variables
+
+OPTIONS = ("address", "python", "host", "port", "user", "key", "known_hosts", "jump")
+"""splitbrain's own options on a host's line."""
+EXPORT = "ansible-inventory -i INVENTORY --list --yaml > hosts.yml"
+ENCRYPTED = object()
+"""The value of a `!vault` variable."""
+
+_YAML_SUFFIXES = ("", ".yml", ".yaml", ".json")
+_IGNORED_SUFFIXES = (
+    "~",
+    ".orig",
+    ".cfg",
+    ".retry",
+    ".bak",
+    ".swp",
+    ".pyc",
+    ".pyo",
+    ".rpm",
+    ".md",
+    ".txt",
+    ".rst",
+)
+_SECTION = re.compile(r"\[([^\s:\]]+)(?::(\w+))?\]\s*(?:[#;].*)?")
+_YAML_START = re.compile(r"""---|%YAML|\{|- |(?:[^\s:=]+|"[^"]*"|'[^']*') *:(?:\s|$)""")
+_LINE_LENGTH_MAX = 16_384
+_ITEMS_MAX = 100_000
+"""Of host entries and YAML keys. Ranges and aliases let a small file repeat them exponentially often."""
+
+
+def parse(inventory: Inventory, path: Path, text: str) -> None:
+    """Add an INI or YAML file to the inventory. Raises SetupError."""
+    lines = (line.strip() for line in text.split("\n"))
+    first = next((line for line in lines if line and line[0] not in "#;"), "")
+    if text.startswith("#!") and (os.access(path, os.X_OK) or path.suffix in (".py", ".sh", ".rb")):
+        raise SetupError(f"{path}: a dynamic inventory is not run. Export it: {EXPORT}")
+    if path.suffix == ".toml":
+        raise SetupError(f"{path}: an inventory in TOML is not read. Export it: {EXPORT}")
+    _refuse_vault(path, text)
+    if _YAML_START.match(first):
+        _parse_yaml(inventory, path, text)
+    else:
+        _parse_ini(inventory, path, text)
+
+
+def list_directory(directory: Path) -> Iterator[Path]:
+    """Yield the files of an inventory directory, in the order in which Ansible reads them."""
+    for path in _walk(directory):
+        if not path.name.endswith(_IGNORED_SUFFIXES):
+            yield path
+
+
+def load_variables(directory: Path, name: str, notes: list[str]) -> Variables:
+    """Read the variables of one group or host from a group_vars or host_vars directory."""
+    paths = (directory / f"{name}{suffix}" for suffix in _YAML_SUFFIXES)
+    path = next(filter(os.path.exists, paths), None)
+    if path is None or path.parent != directory or name == "..":
+        return {}
+    variables: Variables = {}
+    for file in _walk(path) if path.is_dir() else [path]:
+        if file == path or file.suffix in _YAML_SUFFIXES:
+            text = read_text(file)
+            _refuse_vault(file, text)
+            variables |= _to_variables(_load_yaml(file, text, notes), str(file))
+    return variables
+
+
+def _walk(directory: Path, depth: int = 0) -> Iterator[Path]:
+    if depth > NESTING_MAX:
+        raise SetupError(f"{directory}: directories are nested over {NESTING_MAX} deep")
+    for path in sorted(directory.iterdir()):
+        if path.name.startswith(".") or path.name.endswith("~"):
+            continue
+        if path.is_file():
+            yield path
+        elif path.is_dir() and path.name not in ("group_vars", "host_vars", "vars_plugins"):
+            yield from _walk(path, depth + 1)
+
+
+def _refuse_vault(path: Path, text: str) -> None:
+    if text.startswith("$ANSIBLE_VAULT"):
+        raise SetupError(
+            f"{path}: it is encrypted, and may set a host's address. Export the inventory to another "
+            f"directory, with --ask-vault-pass: {EXPORT}"
+        )
+
+
+# --- INI
+
+
+def _parse_ini(inventory: Inventory, path: Path, text: str) -> None:
+    group, kind, entries = "ungrouped", "hosts", 0
+    declared = set(inventory.groups)
+    referenced: dict[str, str] = {}
+    is_plain = not re.search(r"^[ \t]*\[[^\n]*\](?!:)|ansible_", text, re.MULTILINE) and not any(
+        os.path.isdir(path.parent / name) for name in ("group_vars", "host_vars")
+    )
+    for number, line in enumerate(map(str.strip, text.split("\n")), 1):
+        where = f"{path}:{number}"
+        if not line or line[0] in "#;":
+            continue
+        if len(line) > _LINE_LENGTH_MAX:
+            raise SetupError(f"{where}: the line is longer than the limit of {_LINE_LENGTH_MAX:,} characters")
+        if section := _SECTION.fullmatch(line):
+            group, kind = section[1], section[2] or "hosts"
+            if kind not in ("hosts", "children", "vars"):
+                raise SetupError(f"{where}: a section is [group], [group:children] or [group:vars]")
+            inventory.add_group(group)
+            if kind == "vars":
+                referenced.setdefault(group, where)
+            else:
+                declared.add(group)
+        elif line.startswith("[") and line.endswith("]"):
+            raise SetupError(f"{where}: {quote(line)} is not a section: a group's name has no spaces")
+        elif kind == "vars":
+            name, equals, value = line.partition("=")
+            if not equals:
+                raise SetupError(f"{where}: expected name=value, found {quote(line)}")
+            inventory.groups[group].variables[name.strip()] = Variable(_to_value(value.strip()), where)
+        elif kind == "children":
+            child = re.split("[#;]", line)[0].strip()
+            inventory.add_group(child).parents.add(group)
+            referenced.setdefault(child, where)
+        else:
+            entries += _parse_host_line(inventory, line, group, where, is_plain=is_plain)
+            if entries > _ITEMS_MAX:
+                raise SetupError(f"{where}: more host entries than the limit of {_ITEMS_MAX:,}")
+    for name, where in referenced.items():
+        if name not in declared:
+            raise SetupError(f"{where}: the group {quote(name)} is not defined: add a section with its hosts")
+
+
+def _parse_host_line(inventory: Inventory, line: str, group: str, where: str, *, is_plain: bool) -> int:
+    """Add the hosts of a line, and return their number.
+
+    In a plain list, which shows no sign of Ansible, an unknown option or a repeated host is a mistake.
+    """
+    lexer = shlex.shlex(line, posix=True)
+    lexer.whitespace_split = True
+    lexer.whitespace += "\xa0"  # pasted from a web page
+    lexer.commenters = "#;"
+    variables: Variables = {}
+    try:
+        pattern = lexer.get_token() or ""
+        for word in lexer:
+            name, equals, value = word.partition("=")
+            if not equals:
+                raise SetupError(
+                    f"{where}: expected name=value, found {quote(word)}: write one host per line"
+                )
+            if is_plain and name not in (*OPTIONS, "splitbrain_address"):
+                raise SetupError(
+                    f"{where}: {quote(word)} is none of {'=, '.join(OPTIONS)}=. If it is a variable for "
+                    "Ansible, start the file with the line [all]"
+                )
+            variables[name] = Variable(value if name in OPTIONS else _to_value(value), where)
+    except ValueError as error:
+        raise SetupError(f"{where}: a quotation is not closed") from error
+    if "=" in pattern:
+        raise SetupError(f"{where}: the line starts with a variable: move it to a section [all:vars]")
+    entries = list(inventory.add_hosts(pattern, group, where))
+    if is_plain and any(entry.where != where for entry in entries):
+        raise SetupError(f"{where}: {quote(pattern)[1:-1]} is there twice")
+    if not is_plain and (options := [f"{one}=" for one in ("host", "port", "user") if one in variables]):
+        inventory.notes.append(
+            f"unlike Ansible, splitbrain uses {' and '.join(options)} for SSH if no ansible_ variable is set"
+        )
+    for entry in entries:
+        for name, variable in variables.items():
+            (entry.options if name in OPTIONS else entry.variables)[name] = variable
+    return len(entries)
+
+
+def _to_value(text: str) -> object:
+    """Interpret an INI value as Ansible does: as a Python literal if it is one, else as a string."""
+    try:
+        with warnings.catch_warnings(action="ignore"):
+            value = ast.literal_eval(text)
+    except (ValueError, SyntaxError, TypeError, MemoryError, RecursionError, OverflowError):
+        return text
+    return text if isinstance(value, int) and value.bit_length() > 64 else value
+
+
+# --- YAML
+
+
+class _Loader(yaml.SafeLoader):  # type: ignore[misc]
+    """A safe loader with Ansible's tags, which records duplicate keys and bounds merged mappings."""
+
+    def __init__(self, text: str) -> None:
+        super().__init__(text)
+        self.duplicates: list[tuple[int, str]] = []
+        self._keys = 0
+
+    def compose_mapping_node(self, anchor: str | None) -> Any:
+        node, seen = super().compose_mapping_node(anchor), set()
+        for key, _ in node.value:
+            if isinstance(key.value, str):
+                if key.value in seen:
+                    self.duplicates.append((key.start_mark.line + 1, key.value))
+                seen.add(key.value)
+        return node
+
+    def flatten_mapping(self, node: Any) -> None:
+        super().flatten_mapping(node)
+        self._keys += len(node.value)
+        if self._keys > _ITEMS_MAX:
+            raise ValueError(f"more keys than the limit of {_ITEMS_MAX:,}")
+
+    def construct_integer(self, node: Any) -> object:
+        return node.value if len(node.value) > 20 else self.construct_yaml_int(node)
+
+
+_Loader.add_constructor("!vault", lambda loader, node: ENCRYPTED)
+_Loader.add_constructor("!vault-encrypted", lambda loader, node: ENCRYPTED)
+_Loader.add_constructor("!unsafe", lambda loader, node: node.value)
+_Loader.add_constructor("tag:yaml.org,2002:int", _Loader.construct_integer)
+
+
+def _load_yaml(path: Path, text: str, notes: list[str]) -> object:
+    try:
+        if "\t" in text and text.lstrip().startswith("{"):  # JSON may be indented with tabs, YAML may not
+            return json.loads(text)
+        loader = _Loader(text.encode(errors="replace").decode())
+        document = loader.get_single_data()
+    except RecursionError as error:
+        raise SetupError(f"{path}: it is nested too deeply") from error
+    except yaml.MarkedYAMLError as error:
+        line = f":{error.problem_mark.line + 1}" if error.problem_mark else ""
+        raise SetupError(f"{path}{line}: invalid YAML: {str(error.problem)[:200]}") from error
+    # PyYAML's constructors raise built-in errors for a scalar that does not fit its tag.
+    except (yaml.YAMLError, ValueError, LookupError, AttributeError, TypeError, OverflowError) as error:
+        raise SetupError(f"{path}: invalid YAML: {str(error).partition(chr(10))[0][:200]}") from error
+    notes += [f"{path}:{line}: {quote(key)} replaces an earlier key" for line, key in loader.duplicates]
+    return document
+
+
+def _parse_yaml(inventory: Inventory, path: Path, text: str) -> None:
+    document = _load_yaml(path, text, inventory.notes)
+    if not isinstance(document, dict):
+        raise SetupError(f"{path}: an inventory in YAML is a mapping of groups, such as all: hosts: db1:")
+    if document.get("plugin") or "_meta" in document:
+        raise SetupError(f"{path}: a dynamic inventory is not read. Export it: {EXPORT}")
+    items = 0
+    left: list[tuple[object, object, str | None]] = [(*item, None) for item in reversed(document.items())]
+    while left:
+        name, content, parent = left.pop()
+        if not isinstance(name, str):
+            raise SetupError(f"{path}: a group's name is {quote(name)}: put it in quotes")
+        where = f"{path}: group {quote(name)}"
+        group = inventory.add_group(name)
+        group.parents |= {parent} if parent is not None else set()
+        sections = _to_mapping(content, where)
+        for key in [key for key in sections if key not in ("vars", "hosts", "children")]:
+            inventory.notes.append(f"{where}: {quote(key)} is ignored: it is not hosts, children or vars")
+        variables = _to_variables(sections.get("vars"), where)
+        group.variables |= variables
+        for pattern, values in _to_names(sections.get("hosts"), f"{where}: hosts").items():
+            if not isinstance(pattern, str):
+                raise SetupError(f"{where}: a host's name is {quote(pattern)}: put it in quotes")
+            place = f"{path}: host {quote(pattern)}"
+            own = _to_variables(values, place)
+            for entry in inventory.add_hosts(pattern, name, place):
+                entry.variables |= own
+                if (items := items + 1 + len(own)) > _ITEMS_MAX:
+                    raise SetupError(f"{where}: more entries than the limit of {_ITEMS_MAX:,}")
+        children = _to_names(sections.get("children"), f"{where}: children")
+        left += [(*item, name) for item in reversed(children.items())]
+        if (items := items + 1 + len(children) + len(sections) + len(variables)) > _ITEMS_MAX:
+            raise SetupError(f"{where}: it contains itself, or more entries than the limit of {_ITEMS_MAX:,}")
+
+
+def _to_mapping(value: object, where: str) -> dict[object, object]:
+    if value is not None and not isinstance(value, dict):
+        raise SetupError(f"{where}: expected lines of the form `name:`, found {quote(value)}")
+    return value or {}
+
+
+def _to_names(value: object, where: str) -> dict[object, object]:
+    """Return a `hosts` or `children` section. Ansible accepts a single name without its colon."""
+    return {value: None} if isinstance(value, str) else _to_mapping(value, where)
+
+
+def _to_variables(value: object, where: str) -> Variables:
+    items = _to_mapping(value, where).items()
+    return {name: Variable(one, where) for name, one in items if isinstance(name, str)}

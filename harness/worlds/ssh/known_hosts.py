@@ -1,0 +1,87 @@
+"""Looks up a host in known_hosts files, whose format is in sshd(8).
+
+paramiko's own reader fails on `@cert-authority` and `@revoked`, and does not match wildcards.
+"""
+
+from __future__ import annotations
+
+import base64
+import hmac
+import os
+import time
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from splitbrain.harness.worlds.ssh.host import Host
+from splitbrain.harness.worlds.ssh.ssh_config import has_match
+
+
+@dataclass
+class KnownKeys:
+    """The entries for one host. Each key is its type and its blob in SSH's wire format."""
+
+    plain: list[tuple[str, bytes]] = field(default_factory=list)
+    authorities: list[tuple[str, bytes]] = field(default_factory=list)
+    revoked: list[tuple[str, bytes]] = field(default_factory=list)
+
+    def is_certified(self, certificate: bytes, host: Host) -> bool:
+        """Whether one of the authorities has signed this certificate for the host, and it is in force."""
+        from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+        from cryptography.hazmat.primitives import serialization
+
+        kind = certificate[4 : 4 + int.from_bytes(certificate[:4])]
+        try:
+            parsed = serialization.load_ssh_public_identity(kind + b" " + base64.b64encode(certificate))
+            if not isinstance(parsed, serialization.SSHCertificate):
+                return False
+            parsed.verify_cert_signature()
+        except (ValueError, InvalidSignature, UnsupportedAlgorithm):
+            return False
+        form = serialization.Encoding.OpenSSH, serialization.PublicFormat.OpenSSH
+        signer = base64.b64decode(parsed.signature_key().public_bytes(*form).split()[1])
+        principals = [one.decode(errors="replace") for one in parsed.valid_principals]
+        return (
+            parsed.type is serialization.SSHCertificateType.HOST
+            and any(signer == blob for _, blob in self.authorities)
+            and not self.is_revoked(signer)
+            and parsed.valid_after <= time.time() < parsed.valid_before
+            and not parsed.critical_options
+            and (not principals or (host.key_alias or host.hostname) in principals)
+        )
+
+    def is_revoked(self, key: bytes) -> bool:
+        return any(key == blob for _, blob in self.revoked)
+
+
+def lookup_name(host: Host) -> str:
+    """Return the name under which known_hosts files list the host."""
+    return host.key_alias or (host.hostname if host.port == 22 else f"[{host.hostname}]:{host.port}")
+
+
+def find(host: Host) -> KnownKeys:
+    """Return the host's entries. Like ssh, skip unreadable files and malformed lines."""
+    keys = KnownKeys()
+    lists = {"": keys.plain, "@cert-authority": keys.authorities, "@revoked": keys.revoked}
+    name = lookup_name(host)
+    for file in host.known:
+        try:
+            lines = Path(os.path.expanduser(file)).read_text("utf-8-sig", "replace").splitlines()
+        except OSError:
+            continue
+        for words in map(str.split, lines):
+            marker = words.pop(0) if words and words[0].startswith("@") else ""
+            if len(words) < 3 or words[0].startswith("#") or marker not in lists:
+                continue
+            with suppress(ValueError):
+                # For a marked line, ssh also tries the name without its port.
+                if _is_listed(name, words[0]) or (marker and _is_listed(host.hostname, words[0])):
+                    lists[marker].append((words[1], base64.b64decode(words[2], validate=True)))
+    return keys
+
+
+def _is_listed(name: str, patterns: str) -> bool:
+    if patterns.startswith("|1|"):
+        salt, digest = map(base64.b64decode, patterns[3:].split("|"))
+        return hmac.digest(salt, name.encode(), "sha1") == digest
+    return has_match(name.lower(), patterns.lower().split(","))

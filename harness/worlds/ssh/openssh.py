@@ -1,0 +1,330 @@
+"""Resolves a host name to connection settings with `ssh -G`, which evaluates a configuration and exits."""
+
+from __future__ import annotations
+
+import functools
+import getopt
+import getpass
+import os
+import pwd
+import re
+import shlex
+import shutil
+import socket
+import subprocess
+import tempfile
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds.ssh import ssh_config
+from splitbrain.harness.worlds.ssh.host import Host
+from splitbrain.harness.worlds.ssh.host_files import NESTING_MAX, quote, read_text
+
+Settings = Mapping[str, list[str]]
+"""The values of each keyword of ssh_config(5), which is in lower case."""
+
+_TIMEOUT_SECONDS = 20
+_FLAGS = "1246AaCfGgKkMNnqsTtVvXxYyB:b:c:D:E:e:F:I:i:J:L:l:m:O:o:P:p:Q:R:S:W:w:"
+_FLAG_KEYWORDS = {"-p": "Port", "-l": "User", "-i": "IdentityFile", "-J": "ProxyJump"}
+_DESTINATION = re.compile(
+    r"""(?:ssh://)? (?:(?P<user>[^@]+)@)?
+        (?:\[(?P<bracketed>[^@\]]+)\] | (?P<bare>[^@:]*:[^@:]*:[^@]*) | (?P<plain>[^@:\[\]]+))
+        (?::(?P<port>[0-9]+))?""",
+    re.VERBOSE,
+)
+"""An IPv6 address needs brackets if a port follows."""
+
+
+class JumpLoop(SetupError):
+    """A host's ProxyJump names the host itself, as happens to a bastion under `Host *`."""
+
+
+@dataclass(frozen=True)
+class Target:
+    """The arguments of one ssh command."""
+
+    destination: str
+    options: tuple[str, ...] = ()
+    """`Keyword=value`, as after `-o`. The first value of a keyword wins."""
+    config: Path | None = None
+    """The file after `-F`. None for the user's and the system's configuration."""
+
+
+def split_destination(word: str, where: str) -> tuple[str | None, str, str | None]:
+    """Split `[user@]name[:port]`. Raises SetupError."""
+    parts = _DESTINATION.fullmatch(word)
+    if parts is None:
+        raise SetupError(f"{where}: {quote(word)} is no host: [user@]name[:port]")
+    return parts["user"], parts["bracketed"] or parts["bare"] or parts["plain"], parts["port"]
+
+
+def parse_destination(word: str, where: str) -> Target:
+    """Convert `[user@]name[:port]` to a target. Raises SetupError."""
+    user, name, port = split_destination(word, where)
+    return Target(name, (*user_option(user, where), *port_option(port, where)))
+
+
+def user_option(user: str | None, where: str) -> list[str]:
+    """Return the option that sets the user, if there is one. Raises SetupError."""
+    if user is not None and (not user or not user.isprintable() or set(user) & set("\"'#")):
+        raise SetupError(f"{where}: {quote(user)} is not a user name")
+    return [] if user is None else [path_option("User", user)]
+
+
+def port_option(port: str | None, where: str) -> list[str]:
+    """Return the option that sets the port, if there is one. Raises SetupError."""
+    if port is not None and not (re.fullmatch("[0-9]{1,5}", port) and 0 < int(port) < 1 << 16):
+        raise SetupError(f"{where}: port={quote(port)[1:-1]} is no number from 1 to 65535")
+    return [] if port is None else [f"Port={int(port)}"]
+
+
+def path_option(keyword: str, value: str) -> str:
+    """Return an option whose value may contain spaces."""
+    escaped = value.replace("\\", "\\\\").replace('"', '\\"')
+    return f'{keyword}="{escaped}"'
+
+
+def parse_arguments(words: Sequence[str]) -> tuple[list[str], Path | None, list[str]]:
+    """Split ssh's arguments into options, the `-F` file, and the words from the destination on.
+
+    Flags that do not affect the route are dropped: some, like `-E`, would act even with `-G`. Raises
+    ValueError.
+    """
+    try:
+        flags, rest = getopt.gnu_getopt(list(words), "+" + _FLAGS)
+    except getopt.GetoptError as error:
+        raise ValueError(str(error)) from error
+    options, config = [], None
+    for flag, value in flags:
+        if flag == "-F":
+            config = Path(os.devnull if value == "none" else os.path.expanduser(value))
+        elif flag == "-o":
+            options.append(value)
+        elif flag == "-J":
+            options.append(f"ProxyJump={value}")
+        elif flag in _FLAG_KEYWORDS:
+            options.append(path_option(_FLAG_KEYWORDS[flag], value))
+    return options, config, rest
+
+
+class Resolver(ExitStack):
+    """Turns targets into hosts, and records the bastions on their routes. Use it in a `with` statement."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.bastions: set[tuple[str, int | None]] = set()
+        """The names and addresses that routes lead through. The port is None if any port counts."""
+        self._texts: dict[Path, str] = {}
+        self._copies: dict[Path | None, str] = {}
+        self._settings: dict[Target, Settings] = {}
+        self._proxies: set[tuple[str, Host, Path | None]] = set()
+
+    def add_config(self, path: Path, text: str) -> None:
+        """Use `text` as the content of `path`, which may be a pipe that cannot be read twice."""
+        self._texts[path] = text
+
+    def resolve(self, name: str, target: Target, where: str, depth: int = 0) -> Host:
+        """Return the host that ssh would connect to. Raises SetupError."""
+        if depth > NESTING_MAX:
+            raise JumpLoop(f"{where}: the jump hosts of {quote(name)} form a loop")
+        settings = self._evaluate(target, where)
+        host = _to_host(name, target.destination, settings)
+        for value in (host.name, host.hostname):
+            _check_name(value, where)
+        user_option(host.user, where)
+        if host.command is not None:
+            self._record_proxy(settings["proxycommand"][0], host, target.config, where, depth)
+        elif (hops := settings.get("proxyjump", ["none"])[0]) != "none":
+            host = replace(host, jump=self._resolve_jumps(hops, host, target, where, depth))
+        return host
+
+    def _resolve_jumps(self, hops: str, host: Host, target: Target, where: str, depth: int) -> Host | None:
+        jump = None
+        for word in _expand(hops.partition("#")[0].strip(), host, target.destination).split(","):
+            hop = replace(parse_destination(word, where), config=target.config)
+            if jump is not None:  # ssh reaches a later hop through the earlier one, whatever its own settings
+                hop = replace(hop, options=(*hop.options, "ProxyCommand=none"))
+            depth += 1
+            resolved = self._resolve_bastion(hop, where, depth)
+            jump = resolved if jump is None else replace(resolved, jump=jump)
+        return jump
+
+    def _resolve_bastion(self, target: Target, where: str, depth: int) -> Host:
+        if not _is_address(target.destination):  # machines behind forwarded ports share an address
+            self.bastions.add((target.destination, None))
+        host = self.resolve(target.destination, target, where, depth)
+        self.bastions.add((host.hostname, host.port))
+        return host
+
+    def _record_proxy(self, command: str, host: Host, config: Path | None, where: str, depth: int) -> None:
+        """Record the machines that a ProxyCommand leads through."""
+        if (key := (command, host, config)) in self._proxies:
+            return
+        self._proxies.add(key)
+        words = list(_shell_words(command))
+        starts = [at for at, word in enumerate(words) if os.path.basename(word) in ("ssh", "autossh")]
+        try:
+            for start in starts:
+                options, own_config, rest = parse_arguments(words[start + 1 :])
+                options += parse_arguments(rest[1:])[0]  # ssh accepts options after the destination, too
+                hop = parse_destination(_expand(rest[0], host, host.name), where)
+                # An ssh without -F does not read the file, but its author means the hosts declared there.
+                for file in dict.fromkeys([own_config, config]):
+                    if file is None or file in self._texts or os.path.isfile(file):
+                        target = Target(hop.destination, (*options, *hop.options), file)
+                        self._resolve_bastion(target, where, depth + 1)
+        except (ValueError, IndexError, SetupError):
+            starts = []  # not OpenSSH's syntax
+        if not starts:  # nc, socat and the like: any word may name the proxy
+            for name, port in re.findall(r"([\w.-]+)(?::([0-9]{1,5})(?![\w.]))?", re.sub("%.", "", command)):
+                if name not in (host.name, host.hostname) and not (port and _is_address(name)):
+                    self.bastions.add((name, None))
+                elif port and (name, int(port)) != (host.hostname, host.port):
+                    self.bastions.add((name, int(port)))
+
+    def _evaluate(self, target: Target, where: str) -> Settings:
+        if target not in self._settings:
+            _check_name(target.destination, where)
+            for option in target.options:
+                if not option.replace("\t", " ").isprintable():
+                    raise SetupError(f"{where}: the ssh option {quote(option)} has a control character")
+            has_ssh = shutil.which("ssh") is not None
+            self._settings[target] = (self._run_ssh if has_ssh else self._evaluate_without_ssh)(target, where)
+        return self._settings[target]
+
+    def _run_ssh(self, target: Target, where: str) -> Settings:
+        copy = self._copy(target.config)
+        arguments = [*(["-F", copy] if copy else []), *(f"-o{option}" for option in target.options)]
+        try:
+            return _dump(*arguments, "--", target.destination)
+        except (OSError, subprocess.TimeoutExpired) as error:
+            why = error.strerror if isinstance(error, OSError) else f"no result in {_TIMEOUT_SECONDS} s"
+            raise SetupError(f"{where}: ssh -G failed: {why}") from error
+        except subprocess.CalledProcessError as error:
+            why = error.stderr.strip().split("\n")[0].strip()
+            why = why.replace(copy, str(target.config)) if copy else why
+            kind = JumpLoop if "jumphost loop" in why else SetupError
+            raise kind(f"{where}: ssh rejects the settings: {ascii(why[:300])[1:-1]}") from error
+
+    def _copy(self, config: Path | None) -> str:
+        """Return the path of a copy of `config` that ssh can read, or "" for ssh's default files."""
+        if config not in self._copies:
+            if config is not None:
+                text = self._read(config)
+                ssh_config.refuse_commands(ssh_config.parse(config, text))
+            elif _is_home_in_passwd():
+                return ""
+            else:  # ssh ignores $HOME when it looks for its configuration
+                text = f'Include "{os.path.expanduser("~/.ssh/config")}" /etc/ssh/ssh_config\n'
+            file = self.enter_context(tempfile.NamedTemporaryFile(prefix="splitbrain-ssh-"))  # noqa: SIM115
+            file.write(text.encode(errors="surrogateescape"))
+            file.flush()
+            self._copies[config] = file.name
+        return self._copies[config]
+
+    def _read(self, config: Path) -> str:
+        if config not in self._texts:
+            self._texts[config] = read_text(config)
+        return self._texts[config]
+
+    def _evaluate_without_ssh(self, target: Target, where: str) -> Settings:
+        """Evaluate `Host` blocks on a machine without OpenSSH's client."""
+        path = target.config or Path(os.path.expanduser("~/.ssh/config"))
+        lines = ssh_config.parse(Path(where), "\n".join(target.options))
+        if target.config is not None or os.path.isfile(path):
+            lines += ssh_config.parse(path, self._read(path))
+        settings: dict[str, list[str]] = {}
+        for line in lines:
+            if line.keyword == "match":
+                raise SetupError(f"{line.where}: Match needs the ssh command: install openssh-client")
+            is_proxy = line.keyword in ("proxycommand", "proxyjump")
+            if is_proxy and settings.keys() & {"proxycommand", "proxyjump"}:
+                continue
+            if line.is_active_for(target.destination):
+                value = line.text if line.keyword == "proxycommand" else " ".join(line.words)
+                settings.setdefault(line.keyword, []).append(value)
+        hostname = settings.get("hostname", ["%h"])[0].replace("%h", target.destination)
+        port_option(settings.setdefault("port", ["22"])[0], where)
+        return {"user": [getpass.getuser()], **settings, "hostname": [hostname.lower()]}
+
+
+def _dump(*arguments: str) -> Settings:
+    done = subprocess.run(
+        ["ssh", "-G", "-T", *arguments],
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        errors="surrogateescape",
+        timeout=_TIMEOUT_SECONDS,
+        check=True,
+    )
+    settings: dict[str, list[str]] = {}
+    for line in done.stdout.split("\n"):
+        keyword, _, value = line.partition(" ")
+        settings.setdefault(keyword, []).append(value)
+    return settings
+
+
+@functools.cache
+def _defaults() -> Settings:
+    return _dump("-F", os.devnull, "default") if shutil.which("ssh") else {}
+
+
+def _to_host(name: str, destination: str, settings: Settings) -> Host:
+    def configured(keyword: str) -> list[str]:
+        values = settings.get(keyword, [])
+        return [] if values in (_defaults().get(keyword), ["none"]) else values
+
+    host = Host(name, settings["hostname"][0], int(settings["port"][0]), settings["user"][0])
+    known = configured("userknownhostsfile")[:1] or list(host.known)
+    known += configured("globalknownhostsfile")[:1]
+    checking = settings.get("stricthostkeychecking", ["ask"])[0].lower()
+    command = configured("proxycommand")
+    return replace(
+        host,
+        keys=tuple(_expand(key, host, destination) for key in configured("identityfile")),
+        known=tuple(" ".join(known).split()),
+        strict=checking not in ("false", "no", "off", "accept-new"),
+        command=_expand(command[0], host, destination) if command else None,
+        key_alias=next(iter(configured("hostkeyalias")), None),
+    )
+
+
+def _expand(text: str, host: Host, destination: str) -> str:
+    """Replace the tokens of ssh_config(5) that `ssh -G` leaves in place."""
+    if "%" not in text:
+        return text
+    local = socket.gethostname()
+    tokens = {"%": "%", "h": host.hostname, "p": str(host.port), "r": host.user, "n": destination}
+    tokens |= {"k": destination, "d": os.path.expanduser("~"), "u": getpass.getuser(), "i": str(os.getuid())}
+    tokens |= {"l": local, "L": local.partition(".")[0]}
+    return re.sub("%(.)", lambda found: tokens.get(found[1], found[0]), text)
+
+
+def _shell_words(command: str) -> Iterator[str]:
+    """Split a command into words, and also the script of a `sh -c`."""
+    try:
+        words = shlex.split(command, comments=True)
+    except ValueError:
+        words = command.split()
+    for before, word in zip(["", *words], words, strict=False):
+        is_script = re.fullmatch("-l?c", before) and word != command
+        yield from _shell_words(word) if is_script else [word]
+
+
+def _check_name(name: str, where: str) -> None:
+    if not re.fullmatch(r"[\w:][\w.:%+/~=@-]{0,254}", name):
+        raise SetupError(f"{where}: {quote(name)} is not a host name or an address")
+
+
+def _is_address(name: str) -> bool:
+    return name == "localhost" or bool(re.fullmatch(r"[0-9.]+|.*:.*", name))
+
+
+def _is_home_in_passwd() -> bool:
+    try:
+        return os.path.expanduser("~") == pwd.getpwuid(os.getuid()).pw_dir
+    except KeyError:
+        return False

@@ -1,0 +1,128 @@
+"""The host names that an SSH configuration declares.
+
+OpenSSH evaluates a configuration for one name (`openssh`), but cannot list its names. This module reads
+only as much of ssh_config(5) as that list needs: words, comments, `Host`, `Match` and `Include`.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from glob import glob
+from pathlib import Path
+
+from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds.ssh.host_files import NESTING_MAX, read_text
+
+_LINES_MAX = 100_000
+"""With all includes. A few files that include each other several times expand exponentially."""
+_DIRECTIVE = re.compile(r"\s*([^\s=#]+)\s*=?\s*(.*)")
+_WORD = re.compile(r"""(?:\\.?|"(?:\\.|[^"\\])*+"|'(?:\\.|[^'\\])*+'|[^\s"'\\])++""")
+_QUOTED = re.compile(r"""\\([\\"' ])|"((?:\\.|[^"\\])*+)"|'((?:\\.|[^'\\])*+)'""")
+
+
+@dataclass(frozen=True)
+class Directive:
+    """One line of a configuration."""
+
+    where: str
+    keyword: str
+    """In lower case."""
+    text: str
+    """The rest of the line."""
+    enclosing: tuple[Directive, ...]
+    """The `Host` and `Match` lines that must all match for this line to have an effect."""
+
+    @property
+    def words(self) -> list[str]:
+        """The arguments, without quotes. A word that starts with `#` starts a comment."""
+        words = []
+        for word in _WORD.findall(self.text):
+            if word.startswith("#"):
+                break
+            words.append(_QUOTED.sub(lambda found: found[1] or found[2] or found[3] or "", word))
+        return words
+
+    def is_active_for(self, name: str) -> bool:
+        """Whether the enclosing `Host` lines match `name`. Only ssh can evaluate a `Match` line."""
+        return all(has_match(name, one.words) for one in self.enclosing if one.keyword == "host")
+
+
+def has_match(name: str, patterns: Sequence[str]) -> bool:
+    """Whether one of OpenSSH's patterns matches `name`, and no negated one does."""
+    matching = [one for one in patterns if fnmatchcase(name, one.removeprefix("!").replace("[", "[[]"))]
+    return bool(matching) and not any(one.startswith("!") for one in matching)
+
+
+def parse(path: Path, text: str) -> list[Directive]:
+    """Return the lines of a configuration and of the files that it includes. Raises SetupError."""
+    lines = 0
+
+    def walk(path: Path, text: str, outer: tuple[Directive, ...], depth: int) -> Iterator[Directive]:
+        nonlocal lines
+        enclosing = outer
+        for number, line in enumerate(text.split("\n"), 1):
+            where, lines = f"{path}:{number}", lines + 1
+            if lines > _LINES_MAX:
+                raise SetupError(f"{where}: more lines than the limit of {_LINES_MAX:,}, with the includes")
+            if (found := _DIRECTIVE.match(line)) is None:
+                continue
+            keyword = found[1].lower().replace('"', "")
+            opens_block = keyword in ("host", "match")
+            directive = Directive(where, keyword, found[2].strip(), outer if opens_block else enclosing)
+            yield directive
+            if opens_block:
+                enclosing = (*outer, directive)
+            elif keyword == "include":
+                if depth == NESTING_MAX:
+                    raise SetupError(f"{where}: includes are nested over {NESTING_MAX} deep: remove the loop")
+                for file in _included_files(directive):
+                    yield from walk(file, read_text(file), enclosing, depth + 1)
+
+    return list(walk(path, text, (), 0))
+
+
+def _included_files(include: Directive) -> Iterator[Path]:
+    for pattern in include.words:
+        if "%" in pattern or "${" in pattern:
+            raise SetupError(f"{include.where}: an Include with % or ${{}} cannot be listed: write the path")
+        # ssh looks for a relative path in ~/.ssh, wherever the including file is.
+        pattern = os.path.expanduser(pattern if pattern.startswith(("/", "~")) else f"~/.ssh/{pattern}")
+        yield from (Path(file) for file in sorted(glob(pattern)) if os.path.isfile(file))
+
+
+def declared_names(directives: Sequence[Directive], notes: list[str]) -> dict[str, list[Directive]]:
+    """Return each name without wildcards, in order, with the `Host` lines that declare it."""
+    names: dict[str, list[Directive]] = {}
+    for line in directives:
+        if line.keyword != "host":
+            continue
+        words = line.words
+        negated = [word for word in words if word.startswith("!")]
+        for name in words:
+            if set(name) & set("*?!") or not has_match(name, ["*", *negated]):
+                continue
+            if not line.is_active_for(name):
+                notes.append(f"{line.where}: this Host line has no effect: it is included under another Host")
+            elif any(one.keyword == "match" and one.words != ["all"] for one in line.enclosing):
+                notes.append(f"{line.where}: this Host line is included under a Match: select it by name")
+            else:
+                names.setdefault(name, []).append(line)
+    return names
+
+
+def refuse_commands(directives: Sequence[Directive]) -> None:
+    """Raise SetupError if evaluating the configuration would run a command that is not the user's own."""
+    own = os.path.expanduser("~/.ssh") + os.sep
+    for line in directives:
+        if (
+            line.keyword == "match"
+            and re.search(r"(?:^|[\s=!])exec(?:$|[\s=])", re.sub(r"[\"'\\]", "", line.text.lower()))
+            and not os.path.abspath(line.where).startswith((own, "/etc/ssh/"))
+        ):
+            raise SetupError(
+                f"{line.where}: Match exec would run a command. If you trust the file, move it into ~/.ssh"
+            )
