@@ -7,6 +7,7 @@ Verifies
     - the sum of all that may have been added before the read ended and of all negative amounts that were
       certainly added before it began.
     An addition that failed was not made; one of unknown outcome may have been.
+    Where reads may be stale (`StaleCounter`), a read may miss any addition until the counter has converged.
 Does not verify
     more than the bounds: two reads that each keep them may still contradict each other (linearizability of a
     counter does: `--model=counter` of `checkers.linearizability`). Without a read there is nothing to judge.
@@ -22,6 +23,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
+import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
@@ -30,7 +32,7 @@ from splitbrain.checkers._beginnings import told
 from splitbrain.checkers._fractions import exact, is_number, plain, rounding
 from splitbrain.checkers._registers import NotARegister
 from splitbrain.harness.history import FAIL, OK, History
-from splitbrain.harness.verdict import Evidence, Validity, Verdict
+from splitbrain.harness.verdict import Evidence, Models, Validity, Verdict
 
 EVIDENCE_MAX = 5
 
@@ -38,10 +40,12 @@ EVIDENCE_MAX = 5
 @dataclass(frozen=True, slots=True)
 class Counter:
     """The checker. `initial`: what every counter held at first, or a map that has it by key. `converges`: of
-    a counter that is right at last, the seconds after the last addition from when on reads are judged."""
+    a counter that is right at last, the seconds after the last addition from when on reads are judged.
+    `stale_reads`: a read may miss any addition."""
 
     initial: Any = None
     converges: float | None = None
+    stale_reads: bool = False
 
     @property
     def name(self) -> str:
@@ -49,6 +53,7 @@ class Counter:
 
     def check(self, history: History) -> Verdict:
         operations = history.operations
+        certain = (operations.outcome == OK) & (not self.stale_reads)
         fs = [history.fs[f] for f in operations.f]
         if strange := set(fs) - {"add", "read"}:
             return self._unknown(f"Not judged: a counter has add and read, not {', '.join(sorted(strange))}.")
@@ -81,7 +86,7 @@ class Counter:
             low, high = _bounds(
                 _exact([amounts[row] for row in added]),
                 operations.invoke[added],
-                np.where(operations.outcome[added] == OK, operations.complete[added], -1),
+                np.where(certain[added], operations.complete[added], -1),
                 operations.invoke[which],
                 operations.complete[which],
             )
@@ -132,6 +137,41 @@ class Counter:
 
     def _unknown(self, summary: str, **details: int) -> Verdict:
         return Verdict(checker=self.name, valid="unknown", summary=summary, details=dict(details))
+
+
+@dataclass(frozen=True, slots=True)
+class StaleCounter:
+    """The checker for a counter whose replicas lag. Stale reads are `allowed`, and are shown as evidence.
+
+    `converges`: seconds after the last addition from which on every read must be exact. With None the lag has
+    no bound, so a counter that is still behind at the end is `unknown`.
+    """
+
+    converges: float | None = None
+
+    @property
+    def name(self) -> str:
+        return "counter"
+
+    def check(self, history: History) -> Verdict:
+        if (prefix := Counter(stale_reads=True).check(history)).valid != "valid":
+            return prefix
+        final = Counter(converges=self.converges or 0.0).check(history)
+        if final.valid == "invalid" and self.converges is None:
+            if final.details["out of bounds"] == final.details["reads"]:
+                summary = f"The final reads lack additions, which may be lost or only late: {final.summary}"
+                return msgspec.structs.replace(final, valid="unknown", summary=summary)
+        elif final.valid != "valid":
+            return final
+        fresh = Counter().check(history)
+        if fresh.valid != "invalid":
+            return fresh
+        return msgspec.structs.replace(
+            fresh,
+            valid="allowed",
+            summary=f"Reads were stale, and no addition is lost. {fresh.summary}",
+            models=Models(promised=["consistent-prefix"], broken=["linearizable"]),
+        )
 
 
 def _exact(values: list[Any]) -> NDArray[Any]:

@@ -1,26 +1,70 @@
-"""What users rely on although nobody promised it: no system is accused of breaking that.
+"""Wrappers that limit a checker to what the system's documentation promises.
 
 Verifies
-    what the checker verifies that it is made of. What that finds `invalid` is `allowed`, with the same
-    evidence.
+    what the wrapped checker verifies. A violation of safety becomes `allowed`, with the same evidence, if
+    - the system never promised the property (`Hoped`);
+    - it follows a fault after which the documentation permits data loss (`Exempted`); or
+    - it concerns only writes that were read but never acknowledged (`AcknowledgedOnly`).
 Does not verify
-    more. Whether the system comes back is judged as ever.
+    that the exempting fault caused the violation: a violation that ends after the fault began is allowed,
+    unless it is a value that no client wrote. Liveness verdicts are never changed.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from typing import Any, Protocol
 
 import msgspec
 
 from splitbrain.checkers import Checker
-from splitbrain.harness.history import History
-from splitbrain.harness.verdict import Verdict
+from splitbrain.checkers._values import hashable
+from splitbrain.harness.fault_kinds import KINDS, kind_of
+from splitbrain.harness.faults import Fault, faults, hits
+from splitbrain.harness.history import History, Op
+from splitbrain.harness.verdict import Evidence, Verdict
+
+_INVENTED = frozenset({"unexpected", "phantom", "garbage-read"})
+"""Kinds of evidence that show a value which no client wrote. Data loss cannot explain them."""
+
+
+class Exemption(Protocol):
+    """The fields of `harness.systems.Exemption`."""
+
+    @property
+    def after(self) -> str: ...
+    @property
+    def count(self) -> int: ...
+    @property
+    def nodes(self) -> Sequence[str]: ...
+
+
+class Promise(Protocol):
+    """The fields of `harness.systems.Promise` that limit a verdict."""
+
+    @property
+    def given(self) -> bool: ...
+    @property
+    def unless(self) -> Sequence[Exemption]: ...
+    @property
+    def durable_reads(self) -> bool: ...
+
+
+def limit_to_promise(checker: Checker, promise: Promise | None, nodes: Sequence[str]) -> Checker:
+    """Return a checker that reports `invalid` only for what `promise` covers in a cluster of `nodes`."""
+    if promise is None:
+        return checker
+    if not promise.given:
+        return Hoped(checker)
+    if not promise.durable_reads:
+        checker = AcknowledgedOnly(checker)
+    return Exempted(checker, promise.unless, nodes) if promise.unless else checker
 
 
 @dataclass(frozen=True, slots=True)
 class Hoped:
-    """The checker. `judge`: finds what is wrong."""
+    """A checker of a property that users rely on, but that the system does not promise."""
 
     judge: Checker
 
@@ -30,6 +74,113 @@ class Hoped:
 
     def check(self, history: History) -> Verdict:
         found = self.judge.check(history)
-        if found.valid != "invalid" or found.outcome != "safety":
+        return _allow(found) if _is_violation(found) else found
+
+
+@dataclass(frozen=True, slots=True)
+class Exempted:
+    """A checker of a promise that holds only until one of `exemptions` applies."""
+
+    judge: Checker
+    exemptions: Sequence[Exemption]
+    nodes: Sequence[str]
+
+    @property
+    def name(self) -> str:
+        return self.judge.name
+
+    def check(self, history: History) -> Verdict:
+        found = self.judge.check(history)
+        if not _is_violation(found) or (fault := self._first_exempting(history)) is None:
             return found
-        return msgspec.structs.replace(found, valid="allowed", hoped=True)
+        if invented := [one for one in found.evidence if one.details.get("kind") in _INVENTED]:
+            return msgspec.structs.replace(found, summary=invented[0].summary, evidence=invented)
+        # Both tests are needed. A prefix alone can mistake a lagging read for a loss, and evidence alone can
+        # rest on an order of versions that was inferred from reads after the fault.
+        events = int(history.time.searchsorted(fault.begin_ns))
+        if any(_ends_before(one, events) for one in found.evidence):
+            earlier = self.judge.check(History(history.ops[:events]))
+            if _is_violation(earlier):
+                return earlier
+        when = f"{fault.kind} at {fault.begin_ns / 1e9:.1f} s"
+        return _allow(found, f"The promise does not cover what follows the fault {when}.")
+
+    def _first_exempting(self, history: History) -> Fault | None:
+        """Return the first fault that meets an exemption, alone or with the faults that still last."""
+        done = faults(history)
+        for number, fault in enumerate(done):
+            lasting = [one for one in done[:number] if one.end_ns > fault.begin_ns]
+            for exemption in self.exemptions:
+                down = {node for one in lasting for group in self._hit(one, exemption) for node in group}
+                if any(len(down | group) >= exemption.count for group in self._hit(fault, exemption)):
+                    return fault
+        return None
+
+    def _hit(self, fault: Fault, exemption: Exemption) -> Iterator[set[str]]:
+        """Yield each group of the exemption's nodes that the fault may have taken down at the same time."""
+        kind = kind_of(fault.kind, fault.value)
+        is_known = fault.kind in KINDS
+        crashes = kind.kills or not is_known or (kind.restarts != "never" and hits(fault.value))
+        if not crashes or (exemption.after == "power cut" and not kind.loses_unsynced):
+            return
+        nodes = set(exemption.nodes or self.nodes)
+        if is_known and isinstance(fault.value, dict) and "nodes" in fault.value:
+            nodes &= {*fault.value["nodes"], fault.value.get("leader")}
+        if kind.restarts == "during the operation":  # a rolling restart
+            yield from ({node} for node in nodes)
+        elif nodes:
+            yield nodes
+
+
+@dataclass(frozen=True, slots=True)
+class AcknowledgedOnly:
+    """A checker of sets and registers, for a system that may show a write before that write is durable."""
+
+    judge: Checker
+
+    @property
+    def name(self) -> str:
+        return self.judge.name
+
+    def check(self, history: History) -> Verdict:
+        found = self.judge.check(history)
+        if not _is_violation(found):
+            return found
+        strict = self.judge.check(_hide_unacknowledged(history))
+        if strict.valid in ("invalid", "unknown"):
+            return strict
+        return _allow(found, "Only writes that were never acknowledged are affected.")
+
+
+def _hide_unacknowledged(history: History) -> History:
+    """Return the history with reads that show no write of unknown outcome. Events keep their indices."""
+    unknown = {
+        (invoke.key, hashable(invoke.value[1] if invoke.f == "cas" else invoke.value))
+        for invoke, completion in history.pairs()
+        if invoke.f in ("add", "write", "cas") and (completion is None or completion.type == "info")
+    }
+
+    def is_unknown(op: Op, value: Any) -> bool:
+        return value is not None and (op.key, hashable(value)) in unknown
+
+    def hide(op: Op) -> Op:
+        if op.f != "read" or op.type != "ok":
+            return op
+        if isinstance(op.value, list):
+            return msgspec.structs.replace(op, value=[one for one in op.value if not is_unknown(op, one)])
+        return msgspec.structs.replace(op, type="fail", value=None) if is_unknown(op, op.value) else op
+
+    return History(map(hide, history.ops))
+
+
+def _is_violation(verdict: Verdict) -> bool:
+    return verdict.valid == "invalid" and verdict.outcome == "safety"
+
+
+def _ends_before(evidence: Evidence, event: int) -> bool:
+    return bool(evidence.operations) and max(evidence.operations) < event
+
+
+def _allow(verdict: Verdict, reason: str = "") -> Verdict:
+    summary = f"{verdict.summary} {reason}".rstrip()
+    return msgspec.structs.replace(verdict, valid="allowed", hoped=True, summary=summary)

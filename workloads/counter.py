@@ -10,6 +10,7 @@ from typing import Any
 
 from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.counter import Counter as Bounds
+from splitbrain.checkers.counter import StaleCounter
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
@@ -46,10 +47,11 @@ class Counter(Workload):
         return CounterClient(await test.kv(cluster, node, "add", "count"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        linearizable = test.promise is not None and test.promise.model == "linearizable"
+        model, staleness = (test.promise.model, test.promise.staleness) if test.promise else (None, None)
+        bounds = StaleCounter(staleness) if model == "consistent-prefix" else Bounds(converges=staleness)
         return (
-            Bounds(converges=test.promise.staleness if test.promise is not None else None),
-            *([Linearizable("counter")] if linearizable else []),
+            bounds,
+            *([Linearizable("counter")] if model == "linearizable" else []),
             Availability(test.system.recovery_bound(test.options)),
             Stats(),
             Performance(),

@@ -82,8 +82,9 @@ class Register(Workload):
         )
 
     def followers(self, test: Test) -> Sequence[Follower]:
-        # What a follower takes for a violation may be a stale read.
-        return (RegisterFollower(),) if test.fresh else ()
+        # A follower stops the run as `invalid`, also at a stale read or a loss that the promise allows.
+        is_strict = test.promise is None or (test.promise.fresh and test.promise.is_unconditional)
+        return (RegisterFollower(),) if is_strict else ()
 
 
 class RegisterClient:

@@ -60,6 +60,8 @@ class Set(Workload):
         )
 
     def followers(self, test: Test) -> Sequence[Follower]:
+        if test.promise is not None and not test.promise.is_unconditional:
+            return ()  # a follower stops the run as `invalid`, also at a loss that the promise allows
         return (SetFollower(linearizable=test.fresh),)
 
 

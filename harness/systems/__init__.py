@@ -138,6 +138,30 @@ class MembershipBounds:
 
 
 @dataclass(frozen=True, slots=True)
+class Exemption:
+    """A fault after which a system's documentation permits the loss of acknowledged writes."""
+
+    after: Literal["crash", "power cut"]
+    """A crash ends a node's processes. A power cut is a crash that also discards unsynced writes."""
+    source: str = ""
+    """The documentation that permits the loss."""
+    count: int = 1
+    """How many nodes must be down at the same time."""
+    nodes: tuple[str, ...] = ()
+    """The nodes whose failure counts; empty for all nodes."""
+
+    def __post_init__(self) -> None:
+        if self.after not in ("crash", "power cut"):
+            raise ValueError(f'an Exemption is after a "crash" or a "power cut", not {self.after!r}')
+
+    def __str__(self) -> str:
+        victims = " or ".join(self.nodes) or "a node"
+        if self.count > 1:
+            victims = f"{self.count} {'of ' + ', '.join(self.nodes) if self.nodes else 'nodes'} at once"
+        return f"a {self.after} of {victims}" + (f" ({self.source})" if self.source else "")
+
+
+@dataclass(frozen=True, slots=True)
 class Promise:
     """What a system promises of one workload."""
 
@@ -150,12 +174,23 @@ class Promise:
     registers and sets "linearizable" or "consistent-prefix" (reads may be stale); of transactions a name in
     docs/transactions.md, as "snapshot-isolation"."""
     staleness: float | None = None
-    """Seconds that a read may be behind, at most, where reads may be stale; None: any number."""
+    """Seconds that a read may be behind, at most, where reads may be stale; None: any number. Sets and
+    counters apply it only after the last write."""
     given: bool = True
     """Whether the system itself gives it. If not, users rely on it all the same, and it is judged for them:
     what breaks it is `allowed`."""
     totally_available: bool = False
     """Whether every node also promises to serve while it is cut off."""
+    unless: tuple[Exemption, ...] = ()
+    """Faults that end the promise. A violation is `allowed` if it follows such a fault in the history."""
+    durable_reads: bool = True
+    """Whether a write is durable once a read has shown it. If not, a set or register may lose a write that
+    was read but never acknowledged."""
+
+    @property
+    def is_unconditional(self) -> bool:
+        """Whether every violation is `invalid`, whatever else the history holds."""
+        return self.given and self.durable_reads and not self.unless
 
     @property
     def fresh(self) -> bool:
@@ -164,6 +199,8 @@ class Promise:
 
     def __str__(self) -> str:
         said = f"{self.sentence.removesuffix('.')} ({self.source})." if self.source else self.sentence
+        if self.unless:
+            said += f" Not promised after {' or '.join(map(str, self.unless))}."
         return said if self.given else f"Not promised, though many rely on it: {said}"
 
 

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.checkers.counter import Counter
+from splitbrain.checkers.counter import Counter, StaleCounter
 from splitbrain.harness.history import History, Op
 
 Record = Callable[..., History]
@@ -113,3 +113,21 @@ def test_sums_beyond_64_bits_are_exact(recorded: Record, amounts: list[int]) -> 
     rows = [row for n, amount in enumerate(amounts) for row in add(n, 0, amount)]
     for off, valid in ((0, "valid"), (1, "invalid"), (-1, "invalid")):
         assert Counter().check(recorded(*rows, *read(9, 1, sum(amounts) + off))).valid == valid
+
+
+@pytest.mark.parametrize(
+    ("early", "final", "converges", "valid"),
+    [
+        (3, 3, 5.0, "valid"),
+        (0, 3, 5.0, "allowed"),
+        (4, 3, 5.0, "invalid"),  # a lag cannot add anything
+        (0, 0, 5.0, "invalid"),
+        (0, 3, None, "allowed"),
+        (0, 0, None, "unknown"),
+    ],
+)
+def test_a_replica_may_lag_until_the_counter_has_converged(
+    recorded: Record, early: int, final: int, converges: float | None, valid: str
+) -> None:
+    history = recorded(*add(1, 0, 3), *read(2, 1, early), *read(9, 1, final))
+    assert StaleCounter(converges).check(history).valid == valid

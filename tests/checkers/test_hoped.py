@@ -1,12 +1,23 @@
-"""What nobody promised is told, and accuses nobody."""
+"""A violation is `invalid` only where the promise covers it."""
 
 from __future__ import annotations
 
+from typing import Any
+
+import pytest
+
 from splitbrain.checkers.counter import Counter
-from splitbrain.checkers.hoped import Hoped
+from splitbrain.checkers.hoped import Hoped, limit_to_promise
+from splitbrain.checkers.set_full import SetFull
+from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.judge import judge
 from splitbrain.harness.report.words import headline
+from splitbrain.harness.systems import Exemption, Promise
+
+NODES = ("n1", "n2", "n3")
+CRASH, POWER_CUT = Exemption("crash"), Exemption("power cut")
+TWO_CRASHES, PRIMARY = Exemption("crash", count=2), Exemption("crash", nodes=("n1",))
 
 
 def counter(shown: int) -> History:
@@ -27,3 +38,87 @@ def test_a_hope_that_is_broken_is_allowed_to_be() -> None:
 
 def test_a_hope_that_is_kept_is_valid() -> None:
     assert judge(counter(1), [Hoped(Counter())], []).outcome == "valid"
+
+
+def history(*steps: tuple[Any, ...]) -> History:
+    """One operation after the other. A step is (f, value), with the outcome if that is not `ok`."""
+    ops: list[Op] = []
+    for process, (f, value, *outcome) in enumerate(steps):
+        if f.startswith(("start-", "stop-")):
+            events = [("info", "nemesis", None), ("info", "nemesis", value)]
+        else:
+            events = [
+                ("invoke", process, None if f == "read" else value),
+                ((*outcome, "ok")[0], process, value),
+            ]
+        for type_, who, carried in events:
+            ops.append(Op(len(ops), len(ops) * 10**9, type_, who, f, None, carried))
+    return History(ops)
+
+
+def fault(kind: str, *nodes: str, **told: Any) -> list[tuple[str, Any]]:
+    value = {"cut": [["n1", "n2"]]} if kind == "partition" else {"nodes": list(nodes), **told}
+    return [(f"start-{kind}", value), (f"stop-{kind}", {"cut": []} if kind == "partition" else value)]
+
+
+def check(exemption: Exemption, *steps: tuple[Any, ...], linearizable: bool = True) -> Any:
+    promise = Promise("No write is lost", unless=(exemption,))
+    return limit_to_promise(SetFull(linearizable), promise, NODES).check(history(*steps))
+
+
+@pytest.mark.parametrize(
+    ("exemption", "faults", "valid"),
+    [
+        (CRASH, [], "invalid"),
+        (CRASH, fault("partition"), "invalid"),
+        (CRASH, fault("pause", "n1"), "invalid"),
+        (CRASH, fault("kill"), "invalid"),  # it missed
+        (CRASH, fault("memory", "n1", lacked=[]), "invalid"),
+        (CRASH, fault("memory", "n1", lacked=["n1"]), "allowed"),
+        (CRASH, fault("kill", "n2"), "allowed"),
+        (CRASH, fault("power", "n2"), "allowed"),
+        (CRASH, fault("upgrade", "n2"), "allowed"),
+        (POWER_CUT, fault("kill", *NODES), "invalid"),
+        (POWER_CUT, fault("disk", "n1", condition="slow"), "invalid"),
+        (POWER_CUT, fault("power", "n2"), "allowed"),
+        (POWER_CUT, fault("a-users-own"), "allowed"),
+        (PRIMARY, fault("kill", "n2", "n3"), "invalid"),
+        (PRIMARY, fault("kill", "n1"), "allowed"),
+        (TWO_CRASHES, fault("kill", "n1") + fault("kill", "n2"), "invalid"),
+        (TWO_CRASHES, fault("upgrade", *NODES), "invalid"),  # one node at a time
+        (TWO_CRASHES, fault("kill", *NODES), "allowed"),
+        (TWO_CRASHES, fault("power", *NODES), "allowed"),
+        (TWO_CRASHES, [fault("kill", "n1")[0], *fault("power", "n2")], "allowed"),
+    ],
+)
+def test_a_loss_is_allowed_only_after_an_exempting_fault(
+    exemption: Exemption, faults: Any, valid: str
+) -> None:
+    verdict = check(exemption, ("add", 1), *faults, ("read", []))
+    assert (verdict.valid, verdict.evidence[0].details["kind"]) == (valid, "lost")
+    assert ("The promise does not cover" in verdict.summary) == (valid == "allowed")
+
+
+def test_a_fault_does_not_excuse_an_earlier_violation() -> None:
+    steps = [("add", 1), ("read", []), ("read", [1]), *fault("kill", "n1"), ("read", [1])]
+    assert check(CRASH, *steps).valid == "invalid"
+
+
+def test_a_lagging_read_before_the_fault_is_no_earlier_violation() -> None:
+    steps = [("add", 1), ("read", []), *fault("kill", "n1"), ("read", [])]
+    assert check(CRASH, *steps, linearizable=False).valid == "allowed"
+
+
+def test_a_fault_does_not_excuse_a_value_that_no_client_wrote() -> None:
+    verdict = check(CRASH, ("add", 1), *fault("kill", "n1"), ("read", [7]))
+    assert verdict.valid == "invalid" and verdict.summary.startswith("Unexpected")
+
+
+@pytest.mark.parametrize(("outcome", "valid"), [("info", "allowed"), ("ok", "invalid")])
+def test_without_durable_reads_only_an_unacknowledged_write_may_vanish(outcome: str, valid: str) -> None:
+    promise = Promise("No acknowledged write is lost", durable_reads=False)
+    elements = history(("add", 1), ("add", 2, outcome), ("read", [1, 2]), ("read", [1]))
+    register = history(("write", 1), ("write", 2, outcome), ("read", 2), ("cas", [1, 3]))
+    for checker, recorded in ((SetFull(), elements), (StaleReads(), register)):
+        assert checker.check(recorded).valid == "invalid"
+        assert limit_to_promise(checker, promise, NODES).check(recorded).valid == valid
