@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from splitbrain.harness.fault_kinds import KINDS
-from splitbrain.harness.store import ADAPTER, WORKLOAD, TestRecord
+from splitbrain.harness.store import ADAPTER, FORMAT, WORKLOAD, JudgingRecord, SaidRecord, TestRecord
 
 _VARIED = frozenset({"swarm", "all", *(name for name, kind in KINDS.items() if kind.depends_on_host)})
 """The nemeses of which some places can do more than others of the same world."""
@@ -90,6 +90,46 @@ def test_of(record: TestRecord, *, told: bool = False) -> Test:
     return test
 
 
+def test_to_judge(record: TestRecord, *, untrusted: bool = False) -> Test:
+    """Return a test that judges a stored run as it was judged when it ran. The test cannot be run.
+
+    `record` must have `said` and `judging`. If `untrusted`, no code that it names is imported.
+    Raises `registry.UnknownName`.
+    """
+    from splitbrain import nemesis, workloads
+    from splitbrain.harness import registry
+    from splitbrain.harness.test import Script, Test
+
+    judging = record.judging
+    assert judging is not None
+    if untrusted or record.workload in workloads.registry():
+        system, chosen, _ = _told(record)
+    else:
+        chosen = workload(record.workload)
+        system = _recorded_system(record, chosen)
+        # The checkers of a user's workload may call any method of the user's adapter.
+        with suppress(registry.UnknownName):
+            system = registry.system(record.system)
+    return Test(
+        name=record.name,
+        system=system,
+        options=record.options(record.nodes, adopted=record.adopted),
+        workload=chosen,
+        nemesis=replace(
+            nemesis.NONE,
+            name=record.nemesis,
+            asked=tuple(map(frozenset, judging.asked)),
+            safety_only=judging.safety_only,
+        ),
+        concurrency=record.concurrency,
+        rate=record.rate,
+        time_limit=record.time_limit,
+        operation_timeout=record.operation_timeout,
+        seed=record.seed,
+        script=None if judging.final else Script(None, None, final=False),
+    )
+
+
 def besides(world: World, nemesis: str) -> dict[str, Any]:
     """What its places can do beyond the world's own capabilities, and what keeps them from more, as a record
     has it. They are asked only for faults that may need it. Raises SetupError."""
@@ -122,7 +162,6 @@ def _here(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
 def _told(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
     from splitbrain import workloads
     from splitbrain.harness import registry
-    from splitbrain.harness.systems.told import Told, ToldReplicated
 
     if record.said is None:
         raise registry.UnknownName(
@@ -135,18 +174,25 @@ def _told(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
             "judge the history with --model"
         )
     chosen = workload(record.workload)
+    return _recorded_system(record, chosen), chosen, frozenset(record.said.capabilities)
+
+
+def _recorded_system(record: TestRecord, chosen: Workload) -> System:
+    """Return a stand-in for the adapter that declares what the record says."""
+    from splitbrain.harness.systems.told import Told, ToldReplicated
+
+    assert record.said is not None
     kind = ToldReplicated if record.said.replicated else Told
-    return kind(record.system, chosen.name, record.said), chosen, frozenset(record.said.capabilities)
+    return kind(record.system, chosen.name, record.said)
 
 
 def described(record: TestRecord, test: Test, world: World) -> TestRecord:
-    """The record with what is known only once the run begins."""
-    from splitbrain.harness.store import MarkRecord, SaidRecord, versions
-    from splitbrain.harness.systems import Replicated
+    """Return the record as it is stored: with everything that the run's verdict and report depend on."""
+    from splitbrain.harness.store import MarkRecord, versions
 
-    system, options = test.system, test.options
     return msgspec.structs.replace(
         record,
+        format=FORMAT,
         promise=str(test.promise or "nothing is promised"),
         marks=[
             MarkRecord(name=mark.name, start=sorted(mark.start), stop=sorted(mark.stop), colour=mark.colour)
@@ -154,14 +200,32 @@ def described(record: TestRecord, test: Test, world: World) -> TestRecord:
         ],
         skipped={**record.skipped, **test.nemesis.skipped},
         versions=versions(),
-        said=SaidRecord(
-            promise=test.promise,
-            recovery_bound=system.recovery_bound(options),
-            fault_seconds=system.fault_seconds(options),
-            membership=system.membership_bounds(options),
-            replicated=isinstance(system, Replicated),
-            capabilities=sorted(world.capabilities | _changeable(system, options)),
-        ),
+        said=said_of(test, world),
+        judging=judging_of(test),
+    )
+
+
+def said_of(test: Test, world: World) -> SaidRecord:
+    """Return what the adapter and the world declare about themselves."""
+    from splitbrain.harness.systems import Replicated
+
+    system, options = test.system, test.options
+    return SaidRecord(
+        promise=test.promise,
+        recovery_bound=system.recovery_bound(options),
+        fault_seconds=system.fault_seconds(options),
+        membership=system.membership_bounds(options),
+        replicated=isinstance(system, Replicated),
+        capabilities=sorted(world.capabilities | _changeable(system, options)),
+    )
+
+
+def judging_of(test: Test) -> JudgingRecord:
+    """Return what the checkers read from the test's script and nemesis. `test_to_judge` restores it."""
+    return JudgingRecord(
+        final=test.script is None or test.script.final,
+        safety_only=test.nemesis.safety_only,
+        asked=[sorted(kinds) for kinds in test.nemesis.asked],
     )
 
 

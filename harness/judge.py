@@ -69,6 +69,23 @@ def judge(
     must never happen counts, and trouble with the run itself.
     """
     verdicts = [check(checker, history, CHECK_TIMEOUT) for checker in checkers]
+    outcome, summary = weigh(verdicts, problems, safety_only)
+    counts = _counts(history)
+    return Results(
+        outcome=outcome,
+        summary=summary,
+        verdicts=verdicts,
+        problems=[ProblemRecord(kind=problem.kind, message=problem.message) for problem in problems],
+        operations=sum(sum(count.values()) for count in counts.values()),
+        counts=counts,
+        seconds=(int(history.time[-1]) - int(history.time[0])) / 1e9 if len(history) else 0.0,
+    )
+
+
+def weigh(
+    verdicts: Sequence[Verdict], problems: Sequence[Problem | ProblemRecord], safety_only: bool
+) -> tuple[Outcome, str]:
+    """Return the outcome of a run with these verdicts and problems, and its weightiest reason."""
     # Problems first: of reasons that weigh the same, they are what the verdicts' doubt comes from.
     reasons: list[tuple[Outcome, str]] = [
         (_BY_PROBLEM[problem.kind], problem.message)
@@ -84,17 +101,7 @@ def judge(
         reasons.append(("unknown", "nothing was checked"))
     elif safety_only:
         reasons.append(("valid", "No safety property was violated. Nothing else was checked."))
-    outcome, summary = min(reasons, key=lambda reason: WEIGHT.index(reason[0]))
-    counts = _counts(history)
-    return Results(
-        outcome=outcome,
-        summary=summary,
-        verdicts=verdicts,
-        problems=[ProblemRecord(kind=problem.kind, message=problem.message) for problem in problems],
-        operations=sum(sum(count.values()) for count in counts.values()),
-        counts=counts,
-        seconds=(int(history.time[-1]) - int(history.time[0])) / 1e9 if len(history) else 0.0,
-    )
+    return min(reasons, key=lambda reason: WEIGHT.index(reason[0]))
 
 
 def conclude(

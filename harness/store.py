@@ -58,6 +58,9 @@ KEPT: frozenset[Outcome] = frozenset({"valid", "allowed"})
 """Outcomes of runs in which every promise was kept. `allowed`: something was seen that a stronger promise
 would forbid, as stale reads where nobody promised fresh ones."""
 
+FORMAT = 2
+"""The version of test.json. Format 1 has no `format` and no `judging`; `harness.recheck` completes it."""
+
 CHECKOUT = "checkout"
 """Among the versions of a run: the commit."""
 _GIT_SECONDS = 2.0
@@ -97,11 +100,24 @@ class SaidRecord(msgspec.Struct, kw_only=True):
     """Of the world."""
 
 
+class JudgingRecord(msgspec.Struct, kw_only=True):
+    """What the verdict depends on besides the `Spec` and the `SaidRecord`."""
+
+    final: bool
+    """Whether the run was to end with final operations and a comparison of the replicas."""
+    safety_only: bool
+    """Whether the faults went beyond what a system has to recover from."""
+    asked: list[list[str]]
+    """Groups of fault kinds. At least one fault of each group had to take effect."""
+
+
 class TestRecord(Spec, frozen=True, kw_only=True):
     """test.json: the run's `Spec`, how to repeat the run, and what its verdict depends on."""
 
     __test__ = False  # pytest takes classes named Test... for its own
 
+    format: int = 1
+    """`FORMAT` once the run has started."""
     name: str
     """"register-partition"."""
     started: str
@@ -127,6 +143,11 @@ class TestRecord(Spec, frozen=True, kw_only=True):
     versions: dict[str, str] = msgspec.field(default_factory=dict)
     """Of splitbrain, Python, the kernel, the commit that is checked out, and the system, if it tells one."""
     said: SaidRecord | None = None
+    judging: JudgingRecord | None = None
+
+
+class _Format(msgspec.Struct):
+    format: int = 1
 
 
 class ProblemRecord(msgspec.Struct, kw_only=True):
@@ -214,7 +235,13 @@ def write_results(directory: Path, results: Results) -> None:
 
 def read_test(directory: Path) -> TestRecord:
     """Read test.json. Raises StoreError."""
-    return read(directory / "test.json", TestRecord)
+    path = directory / "test.json"
+    # The version is read first, because a newer format may fail to decode.
+    if (found := read(path, _Format).format) > FORMAT:
+        raise StoreError(
+            f"{path}: format {found} is newer than {FORMAT}, which this splitbrain reads: upgrade it"
+        )
+    return read(path, TestRecord)
 
 
 def read_results(directory: Path) -> Results:
