@@ -278,6 +278,10 @@ def _shrink(options: argparse.Namespace) -> int:
             return _complain("splitbrain shrink: stopped by Ctrl-C before anything was found", INTERRUPTED)
         interrupted = True
     sys.stderr.write("\n")
+    if scenario.failure not in (None, small.failure):
+        _say(
+            f"note: the recorded failure did not return ({scenario.failure}); shrunk instead: {small.failure}"
+        )
     try:
         write(small, out)
         kept = f"scenario: {out}"

@@ -13,7 +13,7 @@ from splitbrain.harness.history import History
 from splitbrain.harness.judge import conclude
 from splitbrain.harness.progress import Phases
 from splitbrain.harness.run import run_in
-from splitbrain.harness.simulation.scenario import Scenario, encode
+from splitbrain.harness.simulation.scenario import Scenario, encode, shown_by
 from splitbrain.harness.store import Results
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import World
@@ -21,7 +21,9 @@ from splitbrain.harness.worlds.sim import Sim
 
 
 def replay(scenario: Scenario, world_name: str, root: Path) -> tuple[Path, Results, list[str]]:
-    """Run it; the folder of the run, its results, and what this world could not repeat.
+    """Run the scenario, and return the run's directory, its results and notes for the user.
+
+    The notes say what this world could not repeat. The last says whether the recorded failure returned.
 
     Raises what `Scenario.test` raises (a fault that the world cannot do is a NemesisError), and StoreError.
     """
@@ -38,7 +40,25 @@ def replay(scenario: Scenario, world_name: str, root: Path) -> tuple[Path, Resul
     with store.at_work(directory):
         results = _replay(scenario, world_name, test, world, directory)
     index.refresh(directory.parents[1], sys.stderr)
-    return directory, results, notes
+    return directory, results, [*notes, compare(scenario, results)]
+
+
+def compare(scenario: Scenario, results: Results) -> str:
+    """Return a sentence that compares the results of a replay with the failure that the scenario records."""
+    recorded, shown = scenario.failure, shown_by(results, scenario.safety_only)
+    if recorded is None:
+        failed = shown is not None and results.outcome not in store.KEPT
+        return "the scenario records no failure" + (f", but this run shows one ({shown})" if failed else "")
+    what = f"the recorded {'anomaly' if recorded.startswith('allowed') else 'failure'}"
+    # Another failure may outweigh the recorded one, and then `shown` names only the other.
+    if recorded == shown or recorded in (f"{one.valid}: {one.checker}" for one in results.verdicts):
+        return f"{what} returned ({recorded})"
+    if any(problem.kind in ("interrupted", "setup") for problem in results.problems):
+        return f"the run ended early, so it is unknown whether {what} returns ({recorded})"
+    if shown is None:
+        return f"{what} did not return ({recorded}); this run shows no failure"
+    other = "only an allowed anomaly" if results.outcome == "allowed" else "another failure"
+    return f"{what} did not return ({recorded}); this run shows {other} ({shown})"
 
 
 def _replay(scenario: Scenario, world_name: str, test: Test, world: World, directory: Path) -> Results:
