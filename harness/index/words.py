@@ -39,10 +39,15 @@ BADGES: Mapping[Status, str] = {
 OPEN: frozenset[Status] = frozenset({"new", "back", "goes on"})
 """What is known of a bug that some run of the night shows."""
 
+NOTHING_TESTED = "Nothing was tested"
+"""The headline of a night in which no client operation was attempted."""
+
 
 def headline(view: View) -> tuple[str, Tone, str]:
     """What there is to know of a night in a few words, how to take it, and what came out of its runs."""
     runs, bugs = view.runs, view.bugs
+    if not runs and view.planned is not None and not _unfinished(view.planned):
+        return NOTHING_TESTED, "doubt", "No run has come to a verdict."
     if not runs:
         return "Nothing was judged", "doubt", "No run has come to a verdict yet."
     shown = [bug for bug in bugs if bug.status in OPEN]
@@ -55,6 +60,8 @@ def headline(view: View) -> tuple[str, Tone, str]:
             word += f", {len(failures) - len(fresh)} known"
     elif failures:
         word, tone = f"{counted(len(failures), 'known bug')}, no new one", "bad"
+    elif doubts and not any(run.operations for run in runs):
+        word, tone = NOTHING_TESTED + " so far" * view.goes_on, "doubt"
     elif doubts:
         word, tone = "Nothing failed, but some results are unknown", "doubt"
     elif view.goes_on or any(one.state == "goes on" for one in view.unjudged):

@@ -1,6 +1,7 @@
 """`splitbrain night`: a plan done in one go, or what is left of an interrupted one.
 
-Exit codes are those of `splitbrain check`, of the weightiest outcome; 130 after Ctrl-C.
+Exit codes are those of `splitbrain check`, of the weightiest outcome; 130 after Ctrl-C. docs/nightly.md lists
+them.
 """
 
 from __future__ import annotations
@@ -149,6 +150,8 @@ def _do(conductor: Conductor, keeper: Keeper) -> int:
         return _complain(f"stopped by Ctrl-C: {again}", INTERRUPTED)
     except StoreError as error:
         return _complain(f"splitbrain night: {error}; {again}", EXIT_CODES["setup failed"])
+    if all(outcome == "setup failed" for entry in entries for outcome in entry.outcomes):
+        _say("Nothing was tested: every run was skipped, interrupted or could not be set up.")
     outcomes = [outcome for entry in entries for outcome in entry.failures]
     if not any(entry.outcomes for entry in entries) or any(entry.state == "interrupted" for entry in entries):
         outcomes.append("unknown")

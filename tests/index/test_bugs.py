@@ -169,6 +169,11 @@ def test_a_planned_night_has_the_runs_that_its_record_names(nights: Nights) -> N
     }
 
 
+def test_a_night_whose_runs_were_all_skipped_tested_nothing(nights: Nights) -> None:
+    plan(nights, entry("gossip", state="skipped", reason="no Docker engine"))
+    assert words.headline(view(look(nights)))[:2] == ("Nothing was tested", "doubt")
+
+
 @pytest.mark.parametrize(
     ("state", "word", "said"),
     [
