@@ -12,14 +12,15 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+import msgspec
 import pytest
 
-from splitbrain.harness import locks, store
+from splitbrain.harness import cli, index, locks, store
 from splitbrain.harness.night import record, work
 from splitbrain.harness.night.plan import read as read_plan
 from splitbrain.harness.night.record import EntryRecord, NightRecord
-from splitbrain.harness.simulation import shrink
-from splitbrain.harness.simulation.scenario import read, simulate
+from splitbrain.harness.simulation import shrink, sweep
+from splitbrain.harness.simulation.scenario import read, simulate, simulate_seed
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -90,6 +91,40 @@ def test_a_failure_is_done_again_and_a_process_that_dies_costs_its_own_run(tmp_p
     assert dead.state == "interrupted"
     assert dead.reason.startswith("its process was killed by SIGABRT")
     assert [one.outcome for one in dead.runs] == [None]
+
+
+def test_a_night_that_could_set_nothing_up_says_that_nothing_was_tested(tmp_path: Path) -> None:
+    text = '[[runs]]\nworld = "sim"\nworkload = "register"\nagent = "python /nowhere.py"\n'
+    assert "Nothing was tested" in run(tmp_path, plan(tmp_path, text), expect=5)
+    assert "Nothing was tested" in (tmp_path / "store" / "summary.md").read_text().splitlines()[0]
+
+
+def test_the_manual_lists_every_exit_code_of_a_night() -> None:
+    manual = (ROOT / "docs" / "nightly.md").read_text()
+    codes = {*store.EXIT_CODES.values(), cli.USAGE_ERROR, cli.OWN_BUG, 128 + signal.SIGINT}
+    assert [code for code in codes if f"\n| {code} | " not in manual] == []
+
+
+@pytest.mark.parametrize("outcome", ["invalid", "unknown"])
+def test_a_rerun_that_passes_does_not_hide_the_failure_of_the_sweep(outcome, tmp_path, monkeypatch) -> None:
+    def only_in_the_sweep(swept):
+        if outcome == "unknown":
+            raise RuntimeError("a bug of the simulator")
+        return simulate_seed(msgspec.structs.replace(swept, bug="AppliesByChance"))
+
+    monkeypatch.setattr(sweep, "simulate_seed", only_in_the_sweep)
+    text = '[[runs]]\nworld = "sim"\nworkload = "register"\nnodes = 3\ntime-limit = 3\nrate = 20\n'
+    (entry,) = read_plan(tmp_path / plan(tmp_path, text), [], seed=0).entries
+    entry.state, root, saved = "running", tmp_path / "store", []
+    job = work.Job(entry=entry, store=str(root), seconds=600)
+    work.Work(job, lambda entry: saved.append(entry.outcome)).do()
+    assert (entry.state, entry.outcomes, entry.failures) == ("done", [outcome, "valid"], [outcome])
+    assert set(saved) == {None, outcome}  # a night that is killed at any point has recorded no pass
+    failed = root / entry.runs[0].folder
+    assert store.read_results(failed).outcome == outcome
+    assert cli.main(["check", str(failed / "report.html")]) == store.EXIT_CODES[outcome]
+    index.update(root)
+    assert "kept" not in (root / "summary.md").read_text().splitlines()[0]
 
 
 def test_one_quiet_run_mends_nothing(tmp_path: Path) -> None:
