@@ -269,7 +269,7 @@ def checkers_here(test: Test) -> list[Checker]:
 def _checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
     """The workload's own, and those of every run."""
     from splitbrain.checkers.faults import Faults
-    from splitbrain.checkers.hoped import Hoped
+    from splitbrain.checkers.hoped import limit_to_promise
     from splitbrain.checkers.replicas import Replicas
     from splitbrain.checkers.total_availability import TotalAvailability
     from splitbrain.harness.history import UNSUPPORTED
@@ -291,9 +291,7 @@ def _checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
     judges = [*own, *([Replicas()] if compared else [])]
     if test.promise is not None and test.promise.totally_available:
         judges.append(TotalAvailability(excused=(NOT_SENT, MISMATCH, UNSUPPORTED)))
-    if test.promise is not None and not test.promise.given:
-        judges = [Hoped(one) for one in judges]
-    return [*judges, faults]
+    return [*(limit_to_promise(one, test.promise, test.nodes) for one in judges), faults]
 
 
 def unpromised(test: Test) -> str | None:
