@@ -9,6 +9,7 @@
     splitbrain shrink SCENARIO|SEED [...]
     splitbrain export RUN|FILE HISTORY.edn|HISTORY.json
     splitbrain bugs [SYSTEM]
+    splitbrain hosts HOSTS
     splitbrain index [STORE]
     splitbrain serve [--port=PORT] [STORE]
     splitbrain survey [--list] [--short] [--runs=N] [--table=FILE.md] [SYSTEM...]
@@ -138,6 +139,7 @@ def _parser() -> argparse.ArgumentParser:
     from splitbrain.harness import survey
     from splitbrain.harness.index import command_line as index
     from splitbrain.harness.simulation import command_line as simulation
+    from splitbrain.harness.worlds.ssh import hosts_command
 
     simulation.add(commands)
 
@@ -157,6 +159,7 @@ def _parser() -> argparse.ArgumentParser:
 
     index.add(commands)
     survey.add(commands)
+    hosts_command.add(commands)
 
     clean = commands.add_parser("clean", help="delete old runs from a store")
     clean.add_argument("--keep", type=int, default=0, metavar="N", help="keep the newest N runs of each test")

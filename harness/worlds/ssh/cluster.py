@@ -128,13 +128,16 @@ class Ssh:
         return " and ".join(sorted(ways))
 
     def _hosts(self) -> Sequence[hosts.Host]:
+        return self._host_list().hosts
+
+    def _host_list(self) -> hosts.HostList:
         said = self.options["hosts"]
         if said is None:
             raise SetupError(
                 "the ssh world needs hosts: --hosts=web1,web2,web3, or a file with them, such as "
                 "`vagrant ssh-config` prints"
             )
-        return hosts.read(said)
+        return hosts.load(said)
 
     def clean(self) -> Iterator[str]:
         said = self.options["hosts"]
@@ -145,9 +148,12 @@ class Ssh:
 
     async def open(self, nodes: Sequence[str], directory: Path, seed: int = 0) -> SshCluster:
         """Make a cluster of the first hosts, one for each node."""
-        there = self._hosts()
+        listed = self._host_list()
+        there = listed.hosts
         if len(nodes) > len(there):
             raise SetupError(f"there are {len(nodes)} nodes and only {len(there)} hosts")
+        for line in (*listed.notes, *(host.describe() for host in there[: len(nodes)])):
+            self.tell(line)
         remotes = {node: Remote(node, host) for node, host in zip(nodes, there, strict=False)}
         disks = bool(self.needed & DISKS)
         cluster = SshCluster(remotes, directory, self.tell, disks=disks, own_clocks=self._own_clocks)
