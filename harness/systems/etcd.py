@@ -8,20 +8,23 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import re
 import shutil
 import subprocess
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
 import msgspec
 
 from splitbrain.harness.history import Versioned
-from splitbrain.harness.systems import Options, Promise, System, await_nodes
+from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.keys import legible
 from splitbrain.harness.systems.known import Known
+from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, configurations
 from splitbrain.harness.worlds import Cluster
 
 GUARANTEES = "etcd documentation, KV API guarantees"
@@ -34,6 +37,7 @@ MUTEX = Promise(
     "etcd documentation, Notes on the usage of lock and lease",
     given=False,
 )
+UNSYNCED = Exemption("power cut", "etcd documentation, Configuration options: unsafe-no-fsync")
 LOCK_SECONDS = 2
 """A lock is its holder's for so long without a sign. etcd allows no less: it has to outlast an election."""
 
@@ -89,8 +93,8 @@ KNOWN = (
         "Without fsync a power cut loses acknowledged writes",
         "--agent='etcd --unsafe-no-fsync' --workload=set --rate=200 --nemesis=power:all --nodes=3 "
         "--time-limit=12",
-        "invalid",
-        "https://etcd.io/docs/v3.5/op-guide/configuration/",
+        "allowed",
+        "https://etcd.io/docs/v3.6/op-guide/configuration/",
         shown="lost",
     ),
 )
@@ -115,12 +119,17 @@ class Etcd(System):
                 "Serializable: any member answers serializable reads from its own state, at one revision"
             )
             model, single = "serializable", "consistent-prefix"
-        return {
-            **dict.fromkeys(("register", "set", "session"), Promise(keys, GUARANTEES, single)),
+        lag = CONVERGENCE_SECONDS if options.reads == "stale" else None
+        promised = {
+            "register": Promise(keys, GUARANTEES, single),
+            "set": Promise(keys, GUARANTEES, single, lag),
+            "session": Promise(keys, GUARANTEES, single),
             **dict.fromkeys(("append", "wr", "bank", "long-fork"), Promise(transactions, GUARANTEES, model)),
             "lock": LOCKS,
             "mutex": MUTEX,
         }
+        unless = (UNSYNCED,) if any(map(_skips_fsync, configurations(options))) else ()
+        return {workload: replace(promise, unless=unless) for workload, promise in promised.items()}
 
     def missing(self, options: Options) -> str | None:
         if options.agent is None and shutil.which("etcd") is None:
@@ -163,6 +172,16 @@ class Etcd(System):
             return ""
 
         await await_nodes(cluster, timeout, not_ready)
+
+    async def settled(self, cluster: Cluster, options: Options) -> bool:
+        """Whether every member has caught up. A member answers serializable reads long before that."""
+        if options.reads == "stale":
+            try:
+                for node in options.nodes:
+                    await self._ask(cluster, node, "kv/range", _ANY_KEY)
+            except (Refused, Indeterminate, TimeoutError):
+                return False
+        return True
 
     async def version(self, cluster: Cluster, options: Options) -> str:
         client = HttpClient(cluster, options.nodes[0], CLIENT_PORT)
@@ -332,6 +351,14 @@ def _flags(options: Options) -> dict[str, str]:
     return {f"--{name.lstrip('-')}": value for name, value in (options.extra or {}).items()}
 
 
+def _skips_fsync(options: Options) -> bool:
+    """Whether `unsafe-no-fsync` is on: as a flag of the agent, in its environment, or as a setting."""
+    words = [*(options.agent or ()), *(f"{name}={value}" for name, value in _flags(options).items())]
+    found = [re.fullmatch(r"(?:--?unsafe-no-fsync|ETCD_UNSAFE_NO_FSYNC)(?:=(.*))?", word) for word in words]
+    given = [match[1] or "true" for match in found if match]
+    return bool(given) and given[-1].lower() in ("1", "t", "true")  # Go's flags: the last one counts
+
+
 def _refusal(options: Options) -> str | None:
     """What etcd has against these settings, in its own words: it reads them before it tells its version."""
     flags = [f"{name}={value}" for name, value in _flags(options).items()]
@@ -435,7 +462,7 @@ class EtcdKV:
         answer = await self._call("kv/range", request)
         pairs: Sequence[dict[str, str]] = answer.get("kvs", ())
         return {
-            _decode(pair["key"]): Versioned(legible(pair["value"]), int(pair["mod_revision"]))
+            _decode(pair["key"]): Versioned(legible(pair.get("value")), int(pair["mod_revision"]))
             for pair in pairs
         }
 
@@ -466,7 +493,7 @@ def _decode(text: str) -> str:
 
 
 def _decode_value(pair: Mapping[str, str]) -> Any:
-    return msgspec.json.decode(base64.b64decode(pair["value"]))
+    return legible(pair.get("value"))  # the gateway omits an empty value
 
 
 def _encode_value(value: Any) -> str:

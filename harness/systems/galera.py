@@ -7,32 +7,36 @@ same rows meanwhile, one is undone. Clients talk to their own node.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
-from splitbrain.harness.systems import Options, Promise, System
+from splitbrain.harness.systems import Exemption, Options, Promise, System
 from splitbrain.harness.systems.known import Known, lacking
+from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, find_invalid, values
 from splitbrain.harness.worlds import Cluster
 
 LIMITATIONS = "MariaDB documentation, Galera Cluster: Known Limitations"
-ISOLATED = Promise(
-    "No transaction overwrites a value that it has not seen", LIMITATIONS, "snapshot-isolation", given=False
+ISOLATED = Promise("No transaction overwrites a value that it has not seen", LIMITATIONS, given=False)
+COMMITTED = Promise(
+    "Transactions are read committed; updates may be lost",
+    "MariaDB documentation, Tips on Converting to Galera",
+    "read-committed",
 )
 FRESH = Promise(
-    "Each node shows the writes that other nodes have acknowledged",
-    "MariaDB documentation, wsrep_sync_wait",
-    given=False,
+    "A read waits for all writes that the cluster has committed", "MariaDB documentation, wsrep_sync_wait"
 )
-KEPT = Promise(
-    "If one of the nodes crashes, no data are lost",
-    "MariaDB documentation, About Galera Replication",
-    "consistent-prefix",
-)
+STALE = Promise("No write is lost, but reads may be stale", LIMITATIONS, "consistent-prefix")
+ONE_CRASH = "MariaDB documentation, About Galera Replication"
+FLUSH = "MariaDB documentation, innodb_flush_log_at_trx_commit"
 SETTINGS = {
     "innodb_snapshot_isolation": ("OFF", "ON"),
-    "innodb_flush_log_at_trx_commit": ("1", "0", "2"),
-    "wsrep_sync_wait": ("0", "1", "3", "7", "15"),
+    "innodb_flush_log_at_trx_commit": ("0", "1", "2", "3"),
+    "wsrep_sync_wait": tuple(map(str, range(16))),
 }
-"""Variables of the server, and what they may be: first of all as they are if nobody says anything."""
+"""Variables of the server, and their values. No promise depends on `innodb_snapshot_isolation`, which is on
+by default since 11.6.2: Galera loses updates with either value."""
+SYNCED_READS = tuple(map(str, range(1, 16, 2)))
+"""The values of `wsrep_sync_wait` that have the bit for reads."""
 
 SCHEMA = """CREATE DATABASE splitbrain;
 CREATE TABLE splitbrain.kv (name varchar(200) COLLATE utf8mb4_bin PRIMARY KEY, value longtext NOT NULL);
@@ -61,14 +65,19 @@ class Galera(System):
     settings = tuple(SETTINGS)
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        transactions = dict.fromkeys(("append", "wr", "bank", "long-fork"), ISOLATED)
-        return {**transactions, "register": FRESH, "set": KEPT}
+        promised = {"append": COMMITTED, "wr": COMMITTED, "bank": ISOLATED, "long-fork": ISOLATED}
+        if len(options.nodes) == 1 or values(options, "wsrep_sync_wait", "0").issubset(SYNCED_READS):
+            promised |= {"register": FRESH, "set": FRESH}
+        else:
+            promised |= {"register": STALE, "set": replace(STALE, staleness=CONVERGENCE_SECONDS)}
+        return {name: replace(one, unless=_exemptions(options)) for name, one in promised.items()}
 
     def missing(self, options: Options) -> str | None:
-        for name, value in (options.extra or {}).items():
-            if value not in SETTINGS[name]:
-                return f"--setting={name}={value}: there are {', '.join(SETTINGS[name])}"
-        return lacking({"mariadbd": "mariadb-server galera-4"}, {"pymysql": "pymysql"})
+        if wrong := find_invalid(options, SETTINGS):
+            return wrong
+        return lacking(
+            {(options.agent or ["mariadbd"])[0]: "mariadb-server galera-4"}, {"pymysql": "pymysql"}
+        )
 
     def files(self, record: str) -> Sequence[str]:
         return ("ib_logfile*",) if record == "log" else ("**",)
@@ -97,6 +106,7 @@ class Galera(System):
             "wsrep-node-address": cluster.address(node),
             "wsrep-node-name": node,
             "wsrep-sst-method": "rsync",
+            "wsrep-retry-autocommit": "0",  # the error of a retry says nothing about the first attempt
             **(options.extra or {}),
         }
         arguments = [f"--{name}={value}" for name, value in variables.items()]
@@ -127,6 +137,16 @@ class Galera(System):
         return 40.0  # a node that has missed too much gets all data anew
 
 
+def _exemptions(options: Options) -> tuple[Exemption, ...]:
+    """Return the faults after which data may be lost. A cluster survives one crash; one node has its log."""
+    if len(options.nodes) > 1:
+        return (Exemption("crash", ONE_CRASH, count=2),)
+    flushes = values(options, "innodb_flush_log_at_trx_commit", "1")
+    if "0" in flushes:
+        return (Exemption("crash", FLUSH),)
+    return (Exemption("power cut", FLUSH),) if "2" in flushes else ()
+
+
 async def _ask(cluster: Cluster, node: str, query: str) -> str:
     """What the node's server answers; "" if it does not."""
     command = ["mariadb", "--no-defaults", f"--host={cluster.address(node)}", "--user=splitbrain"]
@@ -136,8 +156,8 @@ async def _ask(cluster: Cluster, node: str, query: str) -> str:
 
 KNOWN = (
     Known(
-        "A healthy cluster loses updates (innodb_snapshot_isolation is off by default)",
-        "--workload=append --nodes=3 --time-limit=15",
+        "A healthy cluster loses updates without innodb_snapshot_isolation",
+        "--workload=append --nodes=3 --time-limit=15 --setting=innodb_snapshot_isolation=OFF",
         "allowed",
         "https://jepsen.io/blog/2026-03-16-mariadb-galera-cluster-12.1.2",
         shown="G-single",
@@ -153,6 +173,6 @@ KNOWN = (
         "Killing one node loses no acknowledged write",
         "--workload=set --nodes=3 --nemesis=kill:one --rate=30 --time-limit=90 --interval=44",
         "valid",
-        KEPT.source,
+        ONE_CRASH,
     ),
 )

@@ -20,7 +20,9 @@ NOT_READY = 1047
 CHANGED = 1020
 """What is to be written is no longer as the transaction sees it."""
 UNDONE = {ER.LOCK_DEADLOCK, ER.LOCK_WAIT_TIMEOUT, NOT_READY, CHANGED}
-"""With these a server says that nothing was committed, whatever it was asked to do."""
+"""Errors that mean that nothing was committed, with one exception: a node that loses the primary component
+while it sends an aborted write set also reports a deadlock, and other nodes may commit that write set
+(wsrep-lib, `transaction::certify_commit`)."""
 SET = "INSERT INTO kv VALUES (%s, %s) ON DUPLICATE KEY UPDATE value = "
 
 
@@ -84,6 +86,15 @@ class MariaClient:
                 cursor.execute(statement, arguments)
                 return cursor
         except pymysql.Error as error:
-            if error.args and error.args[0] in UNDONE:
+            number = error.args[0] if error.args else None
+            if number in UNDONE and (number != ER.LOCK_DEADLOCK or self._is_in_primary_component()):
                 raise Refused(str(error)) from error
             raise Indeterminate(str(error)) from error
+
+    def _is_in_primary_component(self) -> bool:
+        try:
+            with self._connection.cursor() as cursor:
+                cursor.execute("SHOW STATUS LIKE 'wsrep_cluster_status'")
+                return [value for _, value in cursor.fetchall()] == ["Primary"]
+        except pymysql.Error:
+            return False

@@ -8,16 +8,18 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any
 
 import msgspec
 
-from splitbrain.harness.systems import Options, Promise, System, await_nodes
+from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.known import Known, lacking
+from splitbrain.harness.systems.settings import find_fixed, values
 from splitbrain.harness.worlds import Cluster, SetupError
 
 CLIENT_PORT = 4222
@@ -37,6 +39,10 @@ WAIT_SECONDS = 0.5
 SILENCE_SECONDS = 1.5
 """After that, who has heard nothing asks whether there still is such a stream."""
 
+STORAGE = "NATS documentation, JetStream: Persistent and Consistent distributed storage"
+UNSYNCED = Exemption("power cut", "NATS documentation, JetStream: Syncing data to disk")
+"""One node is enough: it can rejoin without its last writes, and form a majority with a node that lags."""
+
 LOST_UPDATE = "https://github.com/nats-io/nats-server/issues/4320"
 STALE_LEADER = "https://github.com/nats-io/nats-server/pull/7748"
 JEPSEN = "https://jepsen.io/analyses/nats-2.12.1"
@@ -45,7 +51,7 @@ KNOWN = (
     Known(
         "A power cut of a majority loses acknowledged messages: 2.9 syncs once a minute",
         "--workload=queue --nemesis=power:majority --nodes=3 --time-limit=15",
-        "invalid",
+        "allowed",
         JEPSEN,
         shown="Lost",
     ),
@@ -58,7 +64,7 @@ KNOWN = (
     Known(
         "An isolated leader serves stale reads",
         "--workload=register --nemesis=partition:leader --nodes=3 --time-limit=20",
-        "invalid",
+        "allowed",
         STALE_LEADER,
         shown="Stale read",
     ),
@@ -81,21 +87,26 @@ class Nats(System):
     """A cluster of servers, with a work queue and a bucket."""
 
     name = "nats"
-    settings = ("replicas",)
+    settings = ("replicas", "sync_interval")
+    """`sync_interval`: "always", or a duration such as "10s". It needs nats-server 2.10."""
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        keys = Promise("Linearizable", "NATS documentation, JetStream: consistency model")
-        if options.reads == "stale":
-            said = "Reads may be stale: followers answer them (direct get)"
-            keys = Promise(said, "NATS documentation, Key/Value Store", "consistent-prefix")
-        said = "An acknowledged message has been persisted, and is delivered at least once"
-        source = "NATS documentation, JetStream: publishing to streams"
-        return {"queue": Promise(said, source, "at-least-once"), "register": keys}
+        unless = () if values(options, "sync_interval", "") == {"always"} else (UNSYNCED,)
+        keys = "Writes are linearizable; reads may be stale"
+        queue = "An acknowledged message has been persisted, and is delivered at least once"
+        return {
+            "queue": Promise(queue, STORAGE, "at-least-once", unless=unless),
+            "register": Promise(keys, STORAGE, "consistent-prefix", unless=unless),
+        }
 
     def missing(self, options: Options) -> str | None:
         if (options.extra or {}).get("replicas", "1") not in REPLICAS[: (len(options.nodes) + 1) // 2]:
             return "replicas: 1, 3 or 5 of each stream, and no more than there are nodes"
-        return lacking({"nats-server": "nats-server"}, {"nats": "nats-py"})
+        for interval in values(options, "sync_interval", "always"):
+            if not re.fullmatch(r"always|([\d.]+(ms|s|m|h))+", interval):
+                return f"sync_interval is always, or a duration such as 10s, not {interval!r}"
+        program = (options.agent or ["nats-server"])[0]
+        return find_fixed(options, ["replicas"]) or lacking({program: "nats-server"}, {"nats": "nats-py"})
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
         arguments = {
@@ -107,6 +118,10 @@ class Nats(System):
             "--routes": ",".join(f"nats://{cluster.address(one)}:{ROUTE_PORT}" for one in options.nodes),
             "--store_dir": f"{cluster.home(node)}/data",
         }
+        if interval := (options.extra or {}).get("sync_interval"):
+            text = f"jetstream {{ sync_interval: {json.dumps(interval.lower())} }}\n"
+            await cluster.write(node, "nats.conf", text.encode())
+            arguments["--config"] = f"{cluster.home(node)}/nats.conf"
         words = [word for argument in arguments.items() for word in argument]
         await cluster.start(node, [*(options.agent or ["nats-server"]), "--jetstream", *words], {})
 
@@ -228,9 +243,11 @@ class NatsClient:
         return json.loads(message.data)
 
     async def _next(self, queue: str) -> Any:
-        """The next message; None if the server says that there is none, nor any stream to have one.
+        """Return the next message, or None if the server reports that there is none.
 
-        The library's `fetch` raises the same whether the server says that or says nothing."""
+        The library's `fetch` raises the same error for an empty queue and for a timeout.
+        """
+        from nats.errors import NoRespondersError
         from nats.errors import TimeoutError as Silence
         from nats.js.errors import NotFoundError
 
@@ -242,14 +259,32 @@ class NatsClient:
             if message.reply:
                 return message
             consumer = await self._streams.consumer_info(STREAM, queue)
-        except Silence:
-            with suppress(NotFoundError):
-                await self._streams.stream_info(STREAM)
-                raise
-            return None
+        except (Silence, NoRespondersError, NotFoundError):  # which one depends on the server's version
+            if await self._is_destroyed(queue):
+                return None
+            raise
         if consumer.num_pending or consumer.num_ack_pending:
             raise Refused("elements are with others, who have not acknowledged them")
         return None
+
+    async def _is_destroyed(self, queue: str) -> bool:
+        """Whether the cluster reports that the stream is gone, or that it is empty and has no such consumer.
+
+        Such a queue is empty, so the checker reports its messages as lost.
+        """
+        from nats.js.errors import NotFoundError
+
+        try:
+            stream = await self._streams.stream_info(STREAM)
+        except NotFoundError:
+            return True
+        if stream.state.messages:
+            return False
+        try:
+            await self._streams.consumer_info(STREAM, queue)
+        except NotFoundError:
+            return True
+        return False
 
     # --- KV
 

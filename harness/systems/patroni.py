@@ -11,6 +11,7 @@ import json
 import shlex
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 import msgspec
@@ -19,19 +20,20 @@ from splitbrain.harness.systems import Options, Promise, postgres
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.known import Known, lacking
+from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, find_fixed
 from splitbrain.harness.worlds import Cluster
 
 MODES = "Patroni documentation, Replication modes"
 PORT = 8008
-TTL = 10
-"""Seconds after which somebody else is the leader whose key nobody has renewed."""
+TTL = 20
+"""Seconds after which the leader's key expires. Since 3.2 Patroni raises any lower value to 20."""
 PERIOD = 1
 """Seconds from one look around to the next."""
 RETRY = 3
 """Seconds for which etcd may be silent before a leader gives up."""
 START = f"""{postgres.PROGRAMS}
 "$@" &
-exec patroni patroni.yml"""
+exec """
 
 
 class Patroni(postgres.Postgres):
@@ -41,21 +43,30 @@ class Patroni(postgres.Postgres):
     settings = ("synchronous_mode", "synchronous_mode_strict", "isolation")
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        safe = _is_on(options, "synchronous_mode")
+        if len(options.nodes) == 1:  # there is no failover
+            return dict.fromkeys(("set", "register"), postgres.FRESH)
         kept = Promise(
             "Only a node with all acknowledged writes becomes the primary",
             MODES,
             "consistent-prefix",
-            given=safe,
+            given=_is_on(options, "synchronous_mode"),
+            # A commit whose wait for the standby is cancelled becomes visible, and may still be lost.
+            durable_reads=False,
         )
-        return dict.fromkeys(("set", "register"), kept)
+        lag = CONVERGENCE_SECONDS if options.reads == "stale" else None
+        return {"set": replace(kept, staleness=lag), "register": kept}
 
     def missing(self, options: Options) -> str | None:
         for name in ("synchronous_mode", "synchronous_mode_strict"):
             if (said := (options.extra or {}).get(name, "false")) not in ("true", "false"):
                 return f"--setting={name}={said}: it is true or false"
-        programs = {"patroni": "patroni", "etcd": "etcd-server"}
-        return super().missing(options) or lacking(programs, {})
+        if _is_on(options, "synchronous_mode_strict") and not _is_on(options, "synchronous_mode"):
+            return "synchronous_mode_strict has no effect without --setting=synchronous_mode=true"
+        return (
+            find_fixed(options, self.settings)
+            or super().missing(replace(options, agent=None, upgrade_to=()))
+            or lacking({_program(options)[0]: "patroni", "etcd": "etcd-server"}, {})
+        )
 
     def files(self, record: str) -> Sequence[str]:
         return ("postgres/pg_wal/*",) if record == "log" else ("**",)
@@ -110,11 +121,12 @@ class Patroni(postgres.Postgres):
             "--initial-cluster": members,
             "--logger": "zap",
         }
-        command = ["sh", "-c", START, "sh", "etcd", *(f"{name}={value}" for name, value in etcd.items())]
+        script = START + shlex.join([*_program(options), "patroni.yml"])
+        command = ["sh", "-c", script, "sh", "etcd", *(f"{name}={value}" for name, value in etcd.items())]
         await cluster.start(node, command, {}, user="postgres")
 
     async def version(self, cluster: Cluster, options: Options) -> str:
-        told = await cluster.run(options.nodes[0], ["patroni", "--version"])
+        told = await cluster.run(options.nodes[0], [*_program(options), "--version"])
         return told.stdout.decode().removeprefix("patroni").strip()
 
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
@@ -143,10 +155,14 @@ class Patroni(postgres.Postgres):
         return await postgres.client(cluster, options, node, f"host={hosts} target_session_attrs=read-write")
 
     def fault_seconds(self, options: Options) -> float:
-        return TTL + 8.0  # until the key is gone, and for the new primary to serve a while
+        return TTL + 10.0  # until the key is gone, and for the new primary to serve a while
 
     def recovery_bound(self, options: Options) -> float:
-        return 40.0  # a failover, and the old primary's data are rewound
+        return TTL + 30.0  # a failover, and the old primary's data are rewound
+
+
+def _program(options: Options) -> Sequence[str]:
+    return options.agent or ["patroni"]
 
 
 def _is_on(options: Options, setting: str) -> bool:
@@ -158,21 +174,21 @@ _SYNCHRONOUS = "--setting=synchronous_mode=true --setting=synchronous_mode_stric
 KNOWN = (
     Known(
         "A failover loses acknowledged writes, as replication is asynchronous by default",
-        "--workload=set --nodes=3 --nemesis=partition --time-limit=40",
+        "--workload=set --nodes=3 --nemesis=partition --time-limit=80",
         "allowed",
         MODES,
         shown="Lost",
     ),
     Known(
         "In synchronous mode no write is lost if the primary is killed",
-        f"--workload=set --nodes=3 --nemesis=kill:leader --time-limit=40 {_SYNCHRONOUS}",
+        f"--workload=set --nodes=3 --nemesis=kill:leader --time-limit=80 {_SYNCHRONOUS}",
         "valid",
         MODES,
     ),
     Known(
         "Up to 3.0.2 an isolated primary takes the leader lock back, which loses writes even in "
         "synchronous mode",
-        f"--workload=set --nodes=3 --nemesis=partition:leader --time-limit=60 {_SYNCHRONOUS}",
+        f"--workload=set --nodes=3 --nemesis=partition:leader --time-limit=80 {_SYNCHRONOUS}",
         "invalid",
         "https://github.com/patroni/patroni/commit/d98d6d0b",
         shown="Lost",

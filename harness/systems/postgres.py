@@ -6,37 +6,38 @@ the primary, and read there, too, unless reads may be stale (`--reads=stale`): t
 
 from __future__ import annotations
 
+import re
+import shlex
 import shutil
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from glob import glob
+from posixpath import dirname
 from typing import Any
 
-from splitbrain.harness.systems import Options, Promise, System
+from splitbrain.harness.systems import Exemption, Options, Promise, System
 from splitbrain.harness.systems.known import Known, lacking
+from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, configurations, find_fixed, find_invalid
 from splitbrain.harness.worlds import Cluster
 
 ISOLATION = "PostgreSQL documentation, 13.2 Transaction Isolation"
 FRESH = Promise("A query sees all transactions that committed before it began", ISOLATION)
 NUMBERS = Promise("A sequence never repeats a number", "PostgreSQL documentation, 9.17 Sequences")
 UNISOLATED = Promise("A transaction's reads are repeatable", ISOLATION, given=False)
-STALE = Promise(
-    "Data on the standby is eventually consistent with the primary",
-    "PostgreSQL documentation, 27.4 Hot Standby",
-    "consistent-prefix",
+STANDBY = "PostgreSQL documentation, 27.4 Hot Standby"
+STALE = Promise("Data on the standby is eventually consistent with the primary", STANDBY, "consistent-prefix")
+SNAPSHOTS = Promise(
+    "A transaction on a standby sees the commits that were replayed before it began",
+    STANDBY,
+    "parallel-snapshot-isolation",
 )
-HASTY = Promise(
-    "Asynchronous commits survive a crash",
-    "PostgreSQL documentation, 30.4 Asynchronous Commit",
-    "consistent-prefix",
-    given=False,
-)
-BEHIND = Promise("Replicas show the primary's commits at once", STALE.source, given=False)
-ELSEWHERE = Promise(
+ONE_ORDER = Promise(
     "Primary and replicas show transactions in one order",
     "PostgreSQL documentation, 13.6 Caveats, has states that no order explains",
-    "snapshot-isolation",
     given=False,
 )
+ASYNCHRONOUS = "PostgreSQL documentation, 30.4 Asynchronous Commit"
+NON_DURABLE = "PostgreSQL documentation, 14.5 Non-Durable Settings"
 MODELS = {
     "read-committed": "read-committed",
     "repeatable-read": "snapshot-isolation",
@@ -47,7 +48,7 @@ Isolation"."""
 
 FOLDERS = "/usr/lib/postgresql/*/bin"
 """Where Debian has the programs, by version, and not in PATH."""
-PROGRAMS = f'PATH="$PATH:$(ls -d {FOLDERS} | sort -V | tail -n 1)"'
+PROGRAMS = f'PATH="$PATH:$(ls -d {FOLDERS} 2>/dev/null | sort -V | tail -n 1)"'
 SCHEMA = "CREATE TABLE kv (key text PRIMARY KEY, value jsonb NOT NULL); CREATE SEQUENCE ids"
 INSTALL = f"""{PROGRAMS}
 initdb --pgdata=data --username=postgres --auth=trust --encoding=UTF8 --locale=C --no-sync
@@ -60,12 +61,15 @@ until [ -e data/PG_VERSION ]; do
 done
 exec "$@" -D data -c listen_addresses='*' -c unix_socket_directories= -c wal_keep_size=1GB"""
 
+_ON, _OFF = ("on", "true", "yes", "1"), ("off", "false", "no", "0")
 SETTINGS = {
     "isolation": ("serializable", "repeatable-read", "read-committed"),
-    "synchronous_commit": ("on", "off", "mixed"),
+    "synchronous_commit": (*_ON, *_OFF, "local", "remote_write", "remote_apply", "mixed"),
+    "fsync": (*_ON, *_OFF),
+    "full_page_writes": (*_ON, *_OFF),
 }
-"""What clients ask for: the first if nobody says anything. mixed: those of the first node wait until it is on
-disk, and the others do not."""
+"""The values of each setting, the default first. Clients set `isolation`. With `synchronous_commit=mixed`
+the first node's clients commit synchronously, and the others do not. The rest are the server's parameters."""
 
 
 class Postgres(System):
@@ -75,23 +79,27 @@ class Postgres(System):
     settings: Sequence[str] = tuple(SETTINGS)
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        level, single = _setting(options, "isolation"), dict.fromkeys(("register", "set"), FRESH)
+        level = _setting(options, "isolation")
+        promised = dict.fromkeys(("register", "set"), FRESH)
         transactions = Promise(f"Transactions are {level}", ISOLATION, MODELS.get(level))
-        alike = dict.fromkeys(("append", "wr", "bank", "long-fork"), transactions)
+        promised |= dict.fromkeys(("append", "wr", "bank", "long-fork"), transactions)
+        promised |= {"counter": FRESH, "ids": NUMBERS}
+        if options.reads == "stale" and len(options.nodes) > 1:
+            promised["register"] = STALE
+            promised |= dict.fromkeys(("set", "counter"), replace(STALE, staleness=CONVERGENCE_SECONDS))
+            if level != "read-committed":
+                promised |= {"append": SNAPSHOTS, "wr": SNAPSHOTS, "bank": SNAPSHOTS, "long-fork": ONE_ORDER}
         if level == "read-committed":
-            alike |= dict.fromkeys(("bank", "long-fork"), UNISOLATED)
-        if options.reads == "stale":
-            single = {"register": BEHIND, "set": STALE}
-            alike = dict.fromkeys(alike, ELSEWHERE)
-        if _setting(options, "synchronous_commit") != "on":
-            single["set"] = HASTY
-        return {**single, **alike, "counter": FRESH, "ids": NUMBERS}
+            promised |= dict.fromkeys(("bank", "long-fork"), UNISOLATED)
+        return {name: replace(one, unless=_exemptions(options, name)) for name, one in promised.items()}
 
     def missing(self, options: Options) -> str | None:
-        for name, values in SETTINGS.items():
-            if (said := _setting(options, name)) not in values:
-                return f"--setting={name}={said}: there are {', '.join(values)}"
-        if not glob(f"{FOLDERS}/postgres") and shutil.which("postgres") is None:
+        if wrong := find_invalid(options, SETTINGS) or find_fixed(options, ["isolation"]):
+            return wrong
+        is_mixed = any(_setting(one, "synchronous_commit") == "mixed" for one in configurations(options))
+        if is_mixed and (wrong := find_fixed(options, ["synchronous_commit"])):
+            return wrong
+        if not glob(f"{FOLDERS}/postgres") and shutil.which((options.agent or ["postgres"])[0]) is None:
             return "postgres is not installed: apt-get install postgresql"
         return lacking({}, {"psycopg": "psycopg"})
 
@@ -100,12 +108,12 @@ class Postgres(System):
 
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
         if node == options.nodes[0]:
-            (await cluster.run(node, ["sh", "-ec", INSTALL], timeout=60, user="postgres")).check()
+            script = _prefer_agent(options) + INSTALL
+            (await cluster.run(node, ["sh", "-ec", script], timeout=60, user="postgres")).check()
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        program = options.agent or ["postgres"]
-        primary = cluster.address(options.nodes[0])
-        await cluster.start(node, ["sh", "-c", START, primary, *program], {}, user="postgres")
+        script, primary = _prefer_agent(options) + START, cluster.address(options.nodes[0])
+        await cluster.start(node, ["sh", "-c", script, primary, *_command(options)], {}, user="postgres")
 
     async def version(self, cluster: Cluster, options: Options) -> str:
         return await ask(cluster, options.nodes[0], "SHOW server_version")
@@ -124,7 +132,52 @@ class Postgres(System):
 
 
 def _setting(options: Options, name: str) -> str:
-    return (options.extra or {}).get(name, SETTINGS[name][0])
+    return (options.extra or {}).get(name, SETTINGS[name][0]).lower()
+
+
+def _prefer_agent(options: Options) -> str:
+    """Return a shell line that takes initdb and pg_basebackup from the agent's directory, and so version."""
+    directory = dirname(options.agent[0]) if options.agent else ""
+    return f'PATH={shlex.quote(directory)}:"$PATH"\n' if directory else ""
+
+
+def _command(options: Options) -> list[str]:
+    """Return the server's command line, with the settings that are its parameters."""
+    parameters = [
+        f"--{name}={value}"
+        for name, value in (options.extra or {}).items()
+        if name != "isolation" and value.lower() != "mixed"
+    ]
+    return [*(options.agent or ["postgres"]), *parameters]
+
+
+def _is_off(options: Options, parameter: str) -> bool:
+    """Whether the server's command line turns a parameter off, before or after an upgrade."""
+    for configuration in configurations(options):
+        value = "on"
+        for word in _command(configuration):
+            found = re.fullmatch(r"(?:--|-c)?([\w-]+)=(.+)", "fsync=off" if word == "-F" else word)
+            if found and found[1].lower().replace("-", "_") == parameter:
+                value = found[2].lower()
+        # The server accepts any unambiguous prefix of a Boolean.
+        if value != "o" and any(off.startswith(value) for off in _OFF):
+            return True
+    return False
+
+
+def _exemptions(options: Options, workload: str) -> tuple[Exemption, ...]:
+    """Return the faults after which the server's parameters permit the workload's anomalies."""
+    primary = options.nodes[:1]
+    found = []
+    is_asynchronous = (
+        _is_off(options, "synchronous_commit") or _setting(options, "synchronous_commit") == "mixed"
+    )
+    # A crash loses only the last commits, each as a whole, so the total of a bank stays the same.
+    if is_asynchronous and workload != "bank":
+        found.append(Exemption("crash", ASYNCHRONOUS, nodes=primary))
+    if _is_off(options, "fsync") or _is_off(options, "full_page_writes"):
+        found.append(Exemption("power cut", NON_DURABLE, nodes=() if options.reads == "stale" else primary))
+    return tuple(found)
 
 
 async def client(cluster: Cluster, options: Options, node: str, primary: str) -> Any:
@@ -132,8 +185,8 @@ async def client(cluster: Cluster, options: Options, node: str, primary: str) ->
     from splitbrain.harness.systems.postgres_client import PostgresClient  # its library may be missing
 
     near = f"host={cluster.address(node)}" if options.reads == "stale" else primary
-    commit = _setting(options, "synchronous_commit")
-    if commit == "mixed":
+    commit = None
+    if _setting(options, "synchronous_commit") == "mixed":
         commit = "on" if node == options.nodes[0] else "off"
     return await cluster.client(
         PostgresClient, primary, near, _setting(options, "isolation"), commit, at=node
@@ -141,9 +194,16 @@ async def client(cluster: Cluster, options: Options, node: str, primary: str) ->
 
 
 async def followed(cluster: Cluster, options: Options, primary: str) -> bool:
-    """Whether all others have caught up with the primary: only then are they "streaming"."""
-    query = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'"
-    return await ask(cluster, primary, query) == str(len(options.nodes) - 1)
+    """Whether all other nodes stream from the primary, and have replayed what it had when asked.
+
+    The state alone is no proof: it stays "streaming" while TCP backs off after a partition.
+    """
+    query = "SELECT count(*), pg_current_wal_flush_lsn() FROM pg_stat_replication WHERE state = 'streaming'"
+    streaming, _, position = (await ask(cluster, primary, query)).partition("|")
+    if streaming != str(len(options.nodes) - 1):
+        return False
+    replayed = f"SELECT pg_last_wal_replay_lsn() >= '{position}'"
+    return all([await ask(cluster, node, replayed) == "t" for node in options.nodes if node != primary])
 
 
 async def ask(cluster: Cluster, node: str, query: str) -> str:
@@ -185,7 +245,7 @@ KNOWN = (
         "Killing the server loses asynchronous commits",
         "--workload=set --nodes=1 --nemesis=kill --setting=synchronous_commit=off --time-limit=12",
         "allowed",
-        HASTY.source,
+        ASYNCHRONOUS,
         shown="Lost",
     ),
     Known(

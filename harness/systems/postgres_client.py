@@ -20,9 +20,9 @@ SET = "INSERT INTO kv VALUES (%s, %s) ON CONFLICT (key) DO UPDATE SET value = "
 class PostgresClient:
     """`Interactive`, `Numbering`, `Counting`, and a `KV`. `primary`, `near`: whom it asks for writes and for
     reads, as libpq has it ("host=10.0.0.1"); where these are two, a transaction is with whoever suits its
-    first statement."""
+    first statement. `commit`: the session's `synchronous_commit`; None keeps the server's."""
 
-    def __init__(self, primary: str, near: str, isolation: str, commit: str = "on") -> None:
+    def __init__(self, primary: str, near: str, isolation: str, commit: str | None = None) -> None:
         self._primary, self._near = primary, near
         self._isolation, self._commit = isolation, commit
         self._connections: dict[str, psycopg.Connection[Any]] = {}
@@ -101,7 +101,9 @@ class PostgresClient:
             isolation = self._isolation
             if isolation == "serializable" and server != self._primary:
                 isolation = "repeatable-read"  # the strictest that a replica has
-            level = isolation.replace("-", r"\ ")
+            parameters = "-c default_transaction_isolation=" + isolation.replace("-", r"\ ")
+            if self._commit is not None:
+                parameters += f" -c synchronous_commit={self._commit}"
             try:
                 self._connections[server] = psycopg.connect(
                     server,
@@ -109,7 +111,7 @@ class PostgresClient:
                     dbname="postgres",
                     autocommit=True,
                     connect_timeout=CONNECT_SECONDS,
-                    options=f"-c default_transaction_isolation={level} -c synchronous_commit={self._commit}",
+                    options=parameters,
                 )
             except psycopg.Error as error:
                 raise Refused(str(error)) from error

@@ -1,7 +1,7 @@
 """RabbitMQ: queues on all nodes of a cluster, either quorum queues or classic ones with mirrors.
 
-Needs Debian's rabbitmq-server (3.10), and the library pika. Later versions have no mirrors any more. What it
-promises follows https://www.rabbitmq.com/docs/3.13/quorum-queues and https://www.rabbitmq.com/docs/3.13/ha.
+Needs Debian's rabbitmq-server (3.10) or a newer one, and the library pika. Version 4 has no mirrors. The
+promises follow https://www.rabbitmq.com/docs/quorum-queues and https://www.rabbitmq.com/docs/3.13/ha.
 
 Mirrored queues have a mirror take over that is not synchronised, where there is no other: by default they
 would answer nobody any more after a partition that RabbitMQ has healed itself, and what was lost could not be
@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -20,6 +21,7 @@ from typing import Any
 from splitbrain.harness.systems import Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.harness.systems.known import Known, lacking
+from splitbrain.harness.systems.settings import find_fixed
 from splitbrain.harness.worlds import Cluster, SetupError
 
 SERVER = "/usr/lib/rabbitmq/bin/rabbitmq-server"
@@ -58,7 +60,11 @@ LEADER = """case rabbit_amqqueue:lookup(rabbit_misc:r(<<"/">>, queue, <<"queue">
     {ok, Q} -> case amqqueue:get_pid(Q) of {_, Node} -> Node; Pid when is_pid(Pid) -> node(Pid) end;
     _ -> none
 end."""
-SETTLED = "{length(rabbit_nodes:all_running()), rabbit_node_monitor:partitions()}."
+SETTLED = """{length(rabbit_nodes:all_running()),
+    try rabbit_node_monitor:partitions() catch error:undef -> [] end}."""
+"""Version 4.3 removed Mnesia, and with it the list of partitions."""
+QUORUM = {"x-queue-type": "quorum", "x-delivery-limit": 1_000_000}
+"""By default version 4 drops a message after 20 failed deliveries, which would look like a loss."""
 MIRRORS = """rabbit_policy:set(<<"/">>, <<"mirrors">>, <<".*">>,
     [{<<"ha-mode">>, <<"all">>}, {<<"ha-sync-mode">>, <<"automatic">>},
      {<<"ha-promote-on-shutdown">>, <<"always">>}],
@@ -71,7 +77,7 @@ KNOWN = (
         "messages of one",
         "--workload=queue --nemesis=partition:leader --nodes=2 --rate=30 --time-limit=60 --interval=29 "
         "--setting=queue=classic-mirrored --setting=partitions=autoheal",
-        "invalid",
+        "allowed",
         "https://aphyr.com/posts/315-jepsen-rabbitmq",
         shown="Lost",
     ),
@@ -96,13 +102,15 @@ class RabbitMQ(System):
             return {"queue": Promise(said, "RabbitMQ documentation, Quorum Queues", "at-least-once")}
         said = "A confirmed message is with all mirrors, and is delivered at least once"
         source = "RabbitMQ documentation, Classic Queue Mirroring"
-        return {"queue": Promise(said, source, "at-least-once")}
+        # A failover to an unsynchronised mirror loses messages, and so does the recovery from a partition.
+        return {"queue": Promise(said, source, "at-least-once", given=len(options.nodes) == 1)}
 
     def missing(self, options: Options) -> str | None:
         for name, values in SETTINGS.items():
             if _setting(options, name) not in values:
                 return f"{name}={_setting(options, name)}: there are {', '.join(values)}"
-        return lacking({SERVER: "rabbitmq-server", "erl_call": "erlang-base"}, {"pika": "pika"})
+        programs = {(options.agent or [SERVER])[0]: "rabbitmq-server", "erl_call": "erlang-base"}
+        return find_fixed(options, SETTINGS) or lacking(programs, {"pika": "pika"})
 
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
         members = "\n".join(
@@ -134,13 +142,15 @@ class RabbitMQ(System):
             return "" if await self.settled(cluster, options) else "not all nodes are in one cluster"
 
         await await_nodes(cluster, START_SECONDS, not_ready, poll=1.0)
+        if unsupported := find_unsupported(options, await self.version(cluster, options)):
+            raise SetupError(unsupported)
         kind = _setting(options, "queue")
         if kind == "classic-mirrored":
             said = await _evaluate(cluster, options.nodes[0], MIRRORS)
             if said != "{ok, ok}":
                 raise SetupError(f"the queues get no mirrors: {said}")
         client = await self.kv(cluster, options, options.nodes[0])
-        await client.declare({"x-queue-type": "quorum"} if kind == "quorum" else {})
+        await client.declare(QUORUM if kind == "quorum" else {})
         await client.close()
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
@@ -172,6 +182,16 @@ class RabbitMQ(System):
 
 def _setting(options: Options, name: str) -> str:
     return (options.extra or {}).get(name, SETTINGS[name][0])
+
+
+def find_unsupported(options: Options, version: str) -> str | None:
+    """Return an error message if this version of RabbitMQ lacks or ignores one of the settings."""
+    release = tuple(map(int, re.findall(r"\d+", version)[:2])) if version[:1].isdigit() else ()
+    if release >= (4, 0) and _setting(options, "queue") == "classic-mirrored":
+        return f"RabbitMQ {version} has no mirrored queues: use --setting=queue=quorum, or version 3"
+    if release >= (4, 3) and "partitions" in (options.extra or {}):
+        return f"RabbitMQ {version} ignores cluster_partition_handling: leave out --setting=partitions"
+    return None
 
 
 def _name(cluster: Cluster, node: str) -> str:

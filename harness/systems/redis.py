@@ -1,6 +1,6 @@
 """Redis with Sentinel: a master, its replicas, and a sentinel on every node that may replace the master.
 
-Needs Debian's redis-server and redis-sentinel, and the library `redis`, which asks the sentinels who the
+Needs redis-server (or Valkey's) and redis-cli, and the library `redis`, which asks the sentinels who the
 master is. A failover loses what the new master had not received: Redis says so, and many forget it.
 """
 
@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
-from splitbrain.harness.systems import Options, Promise, System
+from splitbrain.harness.systems import Exemption, Options, Promise, System
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.harness.systems.known import Known, lacking
+from splitbrain.harness.systems.settings import find_fixed, values
 from splitbrain.harness.worlds import Cluster
 
 with suppress(ImportError):  # `missing` tells
@@ -61,8 +63,9 @@ class Redis(System):
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         source = WAIT if waits(options) else SENTINELS
-        if len(options.nodes) == 1 and (options.extra or {}).get("appendfsync") == "always":
-            alone = Promise("One server that syncs every write is linearizable", PERSISTENCE, "linearizable")
+        if len(options.nodes) == 1:
+            unless = _exemptions(options)
+            alone = Promise("One server is linearizable", PERSISTENCE, "linearizable", unless=unless)
             return dict.fromkeys(("register", "set", "counter", "ids", *COLLECTIONS), alone)
         return {
             "register": Promise("Single keys are linearizable", source, given=False),
@@ -77,7 +80,7 @@ class Redis(System):
         }
 
     def missing(self, options: Options) -> str | None:
-        programs = {"redis-server": "redis-server", "redis-sentinel": "redis-sentinel"}
+        programs = {program(options)[0]: "redis-server", "redis-cli": "redis-tools"}
         return lacking(programs, {"redis": "redis"}) or wrong_settings(options, len(options.nodes) - 1)
 
     def files(self, record: str) -> Sequence[str]:
@@ -92,12 +95,14 @@ class Redis(System):
         await cluster.write(node, "sentinel.conf", sentinel.encode())
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        server = f"redis-sentinel sentinel.conf & {serve(options)}"
+        server = f"{shlex.join(program(options))} sentinel.conf --sentinel & {serve(options)}"
         await cluster.start(node, ["sh", "-c", server], {})
 
     async def version(self, cluster: Cluster, options: Options) -> str:
         told = await ask(cluster, options.nodes[0], "info server")
-        return told.partition("redis_version:")[2].partition("\r\n")[0]
+        # Valkey also reports a `redis_version`, which is always that of the fork.
+        versions = dict(re.findall(r"^(redis|valkey)_version:(\S+)", told, re.MULTILINE))
+        return f"{versions['valkey']}-valkey" if "valkey" in versions else str(versions.get("redis", ""))
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
         """Whether all sentinels know one master and its replicas, and all replicas follow it. A master that
@@ -223,11 +228,23 @@ class RedisKV:
         return answer
 
 
+def _exemptions(options: Options) -> tuple[Exemption, ...]:
+    """Return the faults after which one server may have lost writes."""
+    syncs = values(options, "appendfsync", "everysec")
+    if syncs == {"always"}:
+        return ()
+    # With everysec the server also postpones the write itself while an fsync is in progress.
+    return (Exemption("power cut" if syncs <= {"always", "no"} else "crash", PERSISTENCE),)
+
+
+def program(options: Options) -> Sequence[str]:
+    return options.agent or ["redis-server"]
+
+
 def serve(options: Options) -> str:
     """The shell's command for a server, with its settings. `wait` is the clients'."""
     settings = [f"--{name} {value}" for name, value in (options.extra or {}).items() if name != "wait"]
-    program = shlex.join(options.agent or ["redis-server"])
-    return " ".join(["cd data && exec", program, "../redis.conf", *settings])
+    return " ".join(["cd data && exec", shlex.join(program(options)), "../redis.conf", *settings])
 
 
 async def ask(cluster: Cluster, node: str, what: str) -> str:
@@ -247,12 +264,12 @@ def waits(options: Options) -> int:
 def wrong_settings(options: Options, replicas: int) -> str | None:
     """What is wrong with the settings, before or after an upgrade, of a master with so many replicas."""
     for settings in (options.extra or {}, options.upgraded().extra or {}):
-        if settings.get("appendfsync", SYNCS[0]) not in SYNCS:
+        if settings.get("appendfsync", SYNCS[0]).lower() not in SYNCS:
             return f"appendfsync is one of {', '.join(SYNCS)}, not {settings['appendfsync']!r}"
         for name in ("min-replicas-to-write", "wait"):
             if settings.get(name, "0") not in map(str, range(replicas + 1)):
                 return f"{name} is a number of replicas, {replicas} at most, not {settings[name]!r}"
-    return None
+    return find_fixed(options, ["wait"])
 
 
 _SENTINEL = "https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/"

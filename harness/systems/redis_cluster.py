@@ -18,7 +18,16 @@ from splitbrain.harness.systems import Options, Promise, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.keys import Below
 from splitbrain.harness.systems.known import Known, lacking
-from splitbrain.harness.systems.redis import ANSWER_SECONDS, Redis, RedisKV, ask, serve, waits, wrong_settings
+from splitbrain.harness.systems.redis import (
+    ANSWER_SECONDS,
+    Redis,
+    RedisKV,
+    ask,
+    program,
+    serve,
+    waits,
+    wrong_settings,
+)
 from splitbrain.harness.worlds import Cluster
 
 with suppress(ImportError):  # `missing` tells
@@ -53,7 +62,7 @@ class RedisCluster(Redis):
     def missing(self, options: Options) -> str | None:
         if len(options.nodes) % MASTERS or len(options.nodes) < 2 * MASTERS:
             return f"redis-cluster has {MASTERS} masters, each with as many replicas: --nodes=6, or 9"
-        programs = {"redis-server": "redis-server", "redis-cli": "redis-tools"}
+        programs = {program(options)[0]: "redis-server", "redis-cli": "redis-tools"}
         return lacking(programs, {"redis": "redis"}) or wrong_settings(
             options, len(options.nodes) // MASTERS - 1
         )
@@ -126,7 +135,9 @@ class ClusterKV(RedisKV):
                 return self._replicated(command, replicas)
             return self._cluster.execute_command(*command)
         except (ResponseError, SlotNotCoveredError) as error:
-            raise Refused(str(error)) from error
+            # After a lost connection the library may reload the slots, and raise the error of that instead.
+            outcome = Indeterminate if _follows_lost_connection(error) else Refused
+            raise outcome(str(error)) from error
         except (RedisError, RedisClusterException) as error:
             raise Indeterminate(str(error)) from error
 
@@ -137,8 +148,19 @@ class ClusterKV(RedisKV):
         try:
             return super()._do(*command, replicas=replicas)
         except (Refused, Indeterminate):
-            self._cluster.nodes_manager.initialize()  # the slot may have a new master
+            with suppress(RedisError, RedisClusterException):  # it must not replace the write's outcome
+                self._cluster.nodes_manager.initialize()  # the slot may have a new master
             raise
+
+
+def _follows_lost_connection(error: BaseException) -> bool:
+    """Whether the error was raised while a lost connection or a timeout was handled."""
+    earlier = error.__context__
+    if earlier is None:
+        return False
+    return isinstance(earlier, (redis.ConnectionError, redis.TimeoutError)) or _follows_lost_connection(
+        earlier
+    )
 
 
 def _master_of(slot: int, nodes: str) -> str | None:

@@ -12,13 +12,15 @@ import asyncio
 import json
 import logging
 import re
+import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.systems import Options, Promise, System
+from splitbrain.harness.systems import Exemption, Options, Promise, System
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import Known, lacking
+from splitbrain.harness.systems.settings import configurations
 from splitbrain.harness.systems.streams import open_stream
 from splitbrain.harness.worlds import Cluster
 
@@ -33,9 +35,12 @@ with suppress(ImportError):  # `missing` tells
 INTERNALS = "ZooKeeper documentation, Internals: Consistency Guarantees"
 RECIPES = "ZooKeeper documentation, Recipes and Solutions: Locks"
 GUIDE = "ZooKeeper documentation, Programmer's Guide: Sequence Nodes"
+UNSYNCED = Exemption("power cut", "ZooKeeper documentation, Administrator's Guide: Unsafe Options")
 
 SCRIPT = "/usr/share/zookeeper/bin/zkServer.sh"
 CLASSES = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar"
+JAVA = ("java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", CLASSES)
+"""`--agent` replaces this command, as in `--agent="java -cp /opt/zookeeper/lib/*"`."""
 CONFIGURATION = """dataDir={home}/data
 clientPort=2181
 tickTime=200
@@ -58,34 +63,24 @@ class ZooKeeper(System):
     """Whether a server syncs its log before it acknowledges a write: yes or no."""
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        synced = (options.extra or {}).get("forceSync") != "no"
+        register = "Writes are linearizable; a server answers reads from its own state, which may be stale"
         if options.reads == "consistent":
-            register = Promise(
+            register = (
                 "Writes are linearizable, and so are reads after a sync, unless two servers both believe "
-                "that they lead",
-                INTERNALS,
-                "consistent-prefix",
-                given=synced,
+                "that they lead"
             )
-        else:
-            sentence = (
-                "Writes are linearizable; a server answers reads from its own state, which may be stale"
-            )
-            register = Promise(sentence, INTERNALS, "consistent-prefix", given=synced)
+        lock = "A holder may lose the lock without knowing it; transaction ids are fencing tokens"
+        unless = (UNSYNCED,) if any(map(_skips_fsync, configurations(options))) else ()
         return {
-            "register": register,
-            "ids": Promise("The number of a sequence node is unique to its parent", GUIDE, given=synced),
-            "lock": Promise(
-                "A holder may lose the lock without knowing it; transaction ids are fencing tokens",
-                RECIPES,
-                given=synced,
-            ),
+            "register": Promise(register, INTERNALS, "consistent-prefix", unless=unless),
+            "ids": Promise("The number of a sequence node is unique to its parent", GUIDE, unless=unless),
+            "lock": Promise(lock, RECIPES, unless=unless),
         }
 
     def missing(self, options: Options) -> str | None:
-        sync = [(one.extra or {}).get("forceSync", "yes") for one in (options, options.upgraded())]
+        sync = [(one.extra or {}).get("forceSync", "yes") for one in configurations(options)]
         wrong = [one for one in sync if one not in ("yes", "no")]
-        programs = {"java": "default-jre-headless", SCRIPT: "zookeeper"}
+        programs = {} if options.agent else {"java": "default-jre-headless", SCRIPT: "zookeeper"}
         return lacking(programs, {"kazoo": "kazoo"}) or (
             f"forceSync is yes or no, not {wrong[0]!r}" if wrong else None
         )
@@ -97,17 +92,7 @@ class ZooKeeper(System):
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
         """The server's number is written each time: a power cut may have taken it."""
-        properties = [f"-Dzookeeper.{name}={value}" for name, value in (options.extra or {}).items()]
-        java = [
-            "java",
-            "-Xmx256m",
-            "-XX:+UseSerialGC",
-            "-XX:TieredStopAtLevel=1",
-            *properties,
-            "-cp",
-            CLASSES,
-        ]
-        server = " ".join([*java, "org.apache.zookeeper.server.quorum.QuorumPeerMain", "zoo.cfg"])
+        server = shlex.join([*_java(options), "org.apache.zookeeper.server.quorum.QuorumPeerMain", "zoo.cfg"])
         number = options.nodes.index(node) + 1
         await cluster.start(node, ["sh", "-c", f"echo {number} > data/myid && exec {server}"], {})
 
@@ -263,6 +248,17 @@ class ZooKeeperKV:
             raise
         except (KazooException, KazooTimeoutError) as error:
             raise Indeterminate(f"{type(error).__name__} {error}") from error
+
+
+def _java(options: Options) -> list[str]:
+    """Return the command that runs a Java class with the server's properties."""
+    properties = [f"-Dzookeeper.{name}={value}" for name, value in (options.extra or {}).items()]
+    return [*(options.agent or JAVA), *properties]
+
+
+def _skips_fsync(options: Options) -> bool:
+    given = [word for word in _java(options) if word.startswith("-Dzookeeper.forceSync=")]
+    return given[-1:] == ["-Dzookeeper.forceSync=no"]
 
 
 def _path(key: str) -> str:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 from splitbrain.harness.systems.clients import Refused
-from splitbrain.harness.systems.etcd import Etcd
+from splitbrain.harness.systems.etcd import Etcd, EtcdKV
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import Cluster
 from tests.nemesis.test_packages import NODES, Watched, on_cluster
@@ -40,3 +43,10 @@ def test_a_member_without_a_log_starts_once_the_others_know_all_members(tmp_path
         assert [system.known[node] for node in ("n2", "n3", "n4")] == [[5]] * 3
 
     on_cluster(tmp_path, work)
+
+
+def test_the_gateway_omits_an_empty_value() -> None:
+    response = SimpleNamespace(status=200, body=b'{"kvs": [{"key": "eA==", "mod_revision": "7"}]}')
+    kv = EtcdKV(SimpleNamespace(request=AsyncMock(return_value=response)), serializable=False)
+    assert asyncio.run(kv.read("x")) == ""
+    assert asyncio.run(kv.everything()) == {"x": ("", 7)}

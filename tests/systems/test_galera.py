@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from dataclasses import replace
 from typing import Any
 
@@ -17,22 +18,31 @@ OPTIONS = Options(("n1", "n2", "n3"), servers=3)
 
 
 @pytest.mark.parametrize(
-    ("number", "outcome"),
+    ("number", "component", "outcome"),
     [
-        (1213, Refused),  # another transaction was certified before
-        (1047, Refused),  # no majority
-        (1180, Indeterminate),  # an error during the commit
-        (2013, Indeterminate),  # the connection is lost
+        (1213, "Primary", Refused),  # another transaction was certified before
+        (1213, "non-Primary", Indeterminate),  # the write set may have reached the majority
+        (1020, "Primary", Refused),  # innodb_snapshot_isolation
+        (1047, "non-Primary", Refused),  # no majority
+        (1180, "Primary", Indeterminate),  # an error during the commit
+        (2013, "Primary", Indeterminate),  # the connection is lost
     ],
 )
 def test_only_what_was_undone_has_certainly_not_happened(
-    monkeypatch: pytest.MonkeyPatch, number: int, outcome: type[Exception]
+    monkeypatch: pytest.MonkeyPatch, number: int, component: str, outcome: type[Exception]
 ) -> None:
     from splitbrain.harness.systems.galera_client import MariaClient
 
     class Connection:
         def cursor(self) -> Any:
-            raise pymysql.err.OperationalError(number, "...")
+            return nullcontext(self)
+
+        def execute(self, statement: str, arguments: Any = ()) -> None:
+            if statement == "COMMIT":
+                raise pymysql.err.OperationalError(number, "...")
+
+        def fetchall(self) -> Any:
+            return (("wsrep_cluster_status", component),)
 
     monkeypatch.setattr(pymysql, "connect", lambda **_: Connection())
     with pytest.raises(outcome):

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
 import pytest
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
-from splitbrain.harness.systems.nats import Nats, outcomes
+from splitbrain.harness.systems.nats import Nats, NatsClient, outcomes
 
 NODES = ("n1", "n2", "n3")
 
@@ -34,3 +38,27 @@ def test_a_stream_cannot_have_more_replicas_than_there_are_nodes() -> None:
     for replicas in ("5", "2", "many"):
         said = Nats().missing(Options(NODES, servers=3, extra={"replicas": replicas}))
         assert said is not None and "replicas" in said
+
+
+@pytest.mark.parametrize("request_error", ["TimeoutError", "NoRespondersError"])
+@pytest.mark.parametrize(
+    ("messages", "has_consumer", "is_empty"),
+    [(None, False, True), (0, False, True), (3, False, False), (0, True, False)],
+)
+def test_a_destroyed_stream_is_an_empty_queue(
+    request_error: str, messages: int | None, has_consumer: bool, is_empty: bool
+) -> None:
+    """Only then can the checker report its messages as lost."""
+    missing = pytest.importorskip("nats.js.errors").NotFoundError()
+    stream = SimpleNamespace(state=SimpleNamespace(messages=messages))
+    streams = SimpleNamespace(
+        stream_info=AsyncMock(side_effect=[missing if messages is None else stream]),
+        consumer_info=AsyncMock(side_effect=None if has_consumer else missing),
+    )
+    request = AsyncMock(side_effect=getattr(pytest.importorskip("nats.errors"), request_error))
+    client = NatsClient(SimpleNamespace(request=request, jetstream=lambda **_: streams))
+    if is_empty:
+        assert asyncio.run(client.dequeue("queue")) is None
+    else:
+        with pytest.raises(Refused):
+            asyncio.run(client.dequeue("queue"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -9,7 +10,7 @@ import pytest
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
-from splitbrain.harness.systems.rabbitmq import START, RabbitMQ, outcomes
+from splitbrain.harness.systems.rabbitmq import SETTLED, START, RabbitMQ, find_unsupported, outcomes
 
 NODES = ("n1", "n2", "n3")
 
@@ -48,3 +49,29 @@ def test_only_a_failed_boot_is_retried_though_it_exits_with_0(
     assert (
         subprocess.check_output(["sh", "-c", START, "sh", *server], cwd=tmp_path).count(b"started") == starts
     )
+
+
+@pytest.mark.parametrize(
+    ("version", "setting", "message"),
+    [
+        ("3.10.8", {"queue": "classic-mirrored"}, None),
+        ("4.2.5", {"queue": "classic-mirrored"}, "no mirrored queues"),
+        ("4.2.5", {"partitions": "autoheal"}, None),
+        ("4.3.0", {"partitions": "autoheal"}, "ignores"),
+        ("4.3.0", {}, None),
+    ],
+)
+def test_a_setting_that_the_version_lacks_is_reported(
+    version: str, setting: dict[str, str], message: str | None
+) -> None:
+    found = find_unsupported(Options(NODES, servers=3, extra=setting), version)
+    assert found is None if message is None else message in str(found)
+
+
+@pytest.mark.skipif(shutil.which("erl") is None, reason="Erlang is not installed")
+def test_a_broker_without_a_list_of_partitions_settles(tmp_path: Path) -> None:
+    """Like RabbitMQ 4.3, this Erlang node has no `rabbit_node_monitor:partitions/0`."""
+    module = "-module(rabbit_nodes).\n-export([all_running/0]).\nall_running() -> [a, b, c].\n"
+    (tmp_path / "rabbit_nodes.erl").write_text(module)
+    program = f'compile:file(rabbit_nodes), io:format("~p", [{SETTLED.removesuffix(".")}]), halt().'
+    assert subprocess.check_output(["erl", "-noshell", "-eval", program], cwd=tmp_path) == b"{3,[]}"

@@ -148,11 +148,10 @@ def test_collections_are_linearizable_unless_data_is_lost(workload: Any, flushed
 
 
 @pytest.mark.parametrize(
-    ("nodes", "sync", "given"), [(1, "always", True), (1, "everysec", False), (3, "always", False)]
+    ("nodes", "sync", "strict"), [(1, "always", True), (1, "everysec", False), (3, "always", False)]
 )
 def test_only_one_server_that_always_syncs_promises_to_lose_nothing(
-    nodes: int, sync: str, given: bool
+    nodes: int, sync: str, strict: bool
 ) -> None:
-    """A loss there was `allowed`."""
     options = Options(nodes=("n1", "n2", "n3")[:nodes], servers=nodes, extra={"appendfsync": sync})
-    assert Redis().promises(options)["set"].given is given
+    assert Redis().promises(options)["set"].is_unconditional is strict

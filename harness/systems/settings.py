@@ -1,0 +1,42 @@
+"""The settings that nodes can run with during a run, from which adapters derive their promises."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+
+from splitbrain.harness.systems import Options
+
+CONVERGENCE_SECONDS = 5.0
+"""How long a replica may lag once the system has settled and writes have stopped. This is the harness's
+allowance for systems that document eventual consistency without a bound."""
+
+
+def configurations(options: Options) -> Sequence[Options]:
+    """Return the options before an upgrade and, if the run has one, after it.
+
+    A promise holds only if it holds under each of them.
+    """
+    return (options, options.upgraded()) if options.upgrade_to else (options,)
+
+
+def values(options: Options, name: str, default: str) -> set[str]:
+    """Return the values, in lower case, that a setting has before and after an upgrade."""
+    return {(one.extra or {}).get(name, default).lower() for one in configurations(options)}
+
+
+def find_invalid(options: Options, allowed: Mapping[str, Sequence[str]]) -> str | None:
+    """Return an error message if a setting has a value that `allowed` does not list, in any case."""
+    for flag, one in zip(("--setting", "--upgrade-to"), configurations(options), strict=False):
+        for name, value in (one.extra or {}).items():
+            if name in allowed and value.lower() not in map(str.lower, allowed[name]):
+                return f"{flag}={name}={value}: there are {', '.join(allowed[name])}"
+    return None
+
+
+def find_fixed(options: Options, names: Iterable[str]) -> str | None:
+    """Return an error message if `--upgrade-to` changes one of `names`, which a restart does not apply."""
+    before, after = options.extra or {}, options.upgraded().extra or {}
+    for name in names:
+        if before.get(name) != after.get(name):
+            return f"--upgrade-to={name}={after[name]}: a restart does not change {name}; use --setting"
+    return None
