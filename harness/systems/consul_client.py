@@ -1,4 +1,13 @@
-"""Clients of Consul's HTTP API, as workloads use them."""
+"""Clients of Consul's HTTP API, as workloads use them.
+
+Rules
+-----
+1. An error is `Refused` only if it proves that the request had no effect (`checked`).
+2. Consul resends an RPC that it classes as a read when the connection ends (agent/consul/rpc.go, canRetry).
+   `Internal.EventFire` and `Session.Renew` are classed as reads, and the error shown is the last attempt's.
+   So no error of Consul proves that an event was not fired, or that a session was not renewed.
+3. An operation of several requests has one that decides it. After that one succeeds, no error is `Refused`.
+"""
 
 from __future__ import annotations
 
@@ -45,10 +54,16 @@ class ConsulKV:
     """One client's connection to Consul's KV interface. Values are stored as JSON."""
 
     def __init__(
-        self, client: HttpClient, reads: str, name: Callable[[str], str] = lambda node: node
+        self,
+        client: HttpClient,
+        reads: str,
+        name: Callable[[str], str] = lambda node: node,
+        *,
+        resends: bool = False,
     ) -> None:
-        """`name`: what a node is called in the cluster now."""
+        """`name`: what a node is called in the cluster now. `resends`: whether agents follow rule 2."""
         self._client = client
+        self._resends = resends
         self._name = name
         self._query = {"consistent": "?consistent", "default": "", "stale": "?stale"}[reads]
         self._read: dict[tuple[str, bytes], int] = {}
@@ -127,9 +142,9 @@ class ConsulKV:
 
     async def _end_session(self, key: str) -> None:
         """It frees the lock, if it has it."""
-        id_ = self._sessions.pop(key, None)
-        if id_ is not None:
-            checked(await self._client.request("PUT", f"/v1/session/destroy/{id_}"))
+        if key in self._sessions:
+            checked(await self._client.request("PUT", f"/v1/session/destroy/{self._sessions[key]}"))
+            del self._sessions[key]
 
     # --- For as long as a session is renewed, nobody else has what it holds
 
@@ -193,9 +208,9 @@ class ConsulKV:
         raise Refused("all places are taken")
 
     async def leave(self, name: str) -> None:
-        lease = self._leases.pop(name, None)
-        if lease is not None:
-            checked(await self._client.request("PUT", f"/v1/session/destroy/{lease[0]}"))
+        if name in self._leases:
+            checked(await self._client.request("PUT", f"/v1/session/destroy/{self._leases[name][0]}"))
+            del self._leases[name]
 
     async def _renewed(self, name: str) -> int | None:
         """The term, if this client still has what it had."""
@@ -206,7 +221,7 @@ class ConsulKV:
         if answer.status == 404:
             del self._leases[name]
             return None
-        checked(answer)
+        checked(answer, resent=self._resends)
         return term
 
     async def _session(self, given: Mapping[str, Any]) -> str:
@@ -231,7 +246,8 @@ class ConsulKV:
     # --- Events and services
 
     async def fire(self, name: str) -> None:
-        checked(await self._client.request("PUT", f"/v1/event/fire/{quote(name, safe='')}"))
+        answer = await self._client.request("PUT", f"/v1/event/fire/{quote(name, safe='')}")
+        checked(answer, resent=self._resends)
 
     async def events(self) -> list[str]:
         answer = checked(await self._client.request("GET", "/v1/event/list"))
@@ -360,13 +376,22 @@ _NOT_HAPPENED: Sequence[str] = (
     "No path to datacenter",
     "Remote DC has no server currently reachable",
 )
-"""Errors that Consul gives before it has proposed anything. Any other 500 may hide a write that happened."""
+"""Errors that Consul returns before it forwards or proposes a request (agent/consul/rpc.go and client.go). It
+retries a write only after an attempt without effect. Any other 500 may hide a write that happened."""
+
+_RATE_LIMITED = "rate limit exceeded for operation that can only be performed by the leader, try again later"
+"""The only 503 that proves anything (agent/consul/rate/handler.go). A proxy in between may send others."""
 
 
-def checked(answer: Answer) -> Answer:
-    """The answer, if it is one; else what the failure means."""
+def checked(answer: Answer, *, resent: bool = False) -> Answer:
+    """Return a successful response. Raise Refused if the error proves that the request had no effect, and
+    Indeterminate otherwise. `resent`: an earlier attempt of the agent may have succeeded."""
     if answer.status == 200:
         return answer
-    if answer.status != 500 or answer.text().endswith(tuple(_NOT_HAPPENED)):
-        raise Refused(f"{answer.status} {answer.text()}")
-    raise Indeterminate(f"{answer.status} {answer.text()}")
+    text = answer.text()
+    proven = (
+        300 <= answer.status < 500
+        or (answer.status == 500 and text.endswith(tuple(_NOT_HAPPENED)))
+        or (answer.status == 503 and text.endswith(_RATE_LIMITED))
+    )
+    raise (Refused if proven and not resent else Indeterminate)(f"{answer.status} {text}")

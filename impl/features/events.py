@@ -88,7 +88,7 @@ class Heard:
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             log.warning("ignoring the malformed event %r: %s", told.name, error)
             return
-        # Who fires one and gets no answer fires it again.
+        # A Consul agent fires an event again if the server's response is lost.
         if all(event.id != known.id for _, known in self._events):
             self._events.append((told.lamport_time, event))
             self._changed.set()
@@ -134,6 +134,10 @@ class Fire(Inquiry[bool], frozen=True, tag="Internal.EventFire"):
 
     name: str
     event: bytes
+
+    @property
+    def has_effect(self) -> bool:
+        return True
 
     async def answer(self, server: Standing) -> bool:
         try:

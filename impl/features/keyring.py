@@ -21,7 +21,7 @@ from splitbrain.impl.gossip import Malformed, TooLarge, keys
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.server.pool import Pool
-from splitbrain.impl.server.requests import DEFAULT, Inquiry, Options, RequestFailed, Standing
+from splitbrain.impl.server.requests import DEFAULT, Code, Inquiry, Options, RequestFailed, Standing
 
 REQUEST_BYTES_MAX = 64 * 1024
 RELAY_FACTOR_MAX = 5
@@ -54,6 +54,10 @@ class KeyringOperation(Inquiry[list[Ring]], frozen=True, tag="Internal.KeyringOp
     """In the LAN pool of the datacenter that is asked."""
     options: Options = DEFAULT
     """Of whoever asks: the other datacenters want to know, too."""
+
+    @property
+    def has_effect(self) -> bool:
+        return self.question != keys.LIST
 
     async def answer(self, server: Standing) -> list[Ring]:
         datacenter = server.identity().datacenter
@@ -104,7 +108,10 @@ class KeyringOperation(Inquiry[list[Ring]], frozen=True, tag="Internal.KeyringOp
         try:
             return (await server.request(there, options)).result
         except RequestFailed as error:
-            if error.is_rate_limited:  # that code promises no effect, but the pools here were asked
+            if self.has_effect:  # the error may promise no effect, but the pools here were asked
+                text = f"{datacenter}: {error}; other datacenters may have made the change"
+                raise RequestFailed(text, Code.UNKNOWN) from error
+            if error.is_rate_limited:  # a retry would ask all the other pools again
                 raise RequestFailed(f"{datacenter}: {error}") from error
             raise
 

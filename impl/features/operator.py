@@ -92,7 +92,7 @@ class RemovePeer(Order[bool], frozen=True, tag="Operator.RaftRemovePeer"):
                 f"without {found.node} {len(others)} servers would vote, of which {living} live: no quorum"
             )
         try:
-            server.driver.change_configuration(RemoveServer(found.id))
+            await server.driver.commit_configuration(RemoveServer(found.id))
         except ProposalRefused as error:
             raise RequestFailed(str(error), Code.BUSY) from error
         return True

@@ -248,10 +248,18 @@ class Driver:
         """Whether this server's state is good for `default` reads, by the clock alone."""
         return self.core.lease_is_valid(self._clock.monotonic_ns())
 
-    def change_configuration(self, change: ConfigurationChange) -> None:
-        """Propose it. Raises ProposalRefused."""
-        self.core.propose_configuration(change, self._clock.monotonic_ns())
+    def change_configuration(self, change: ConfigurationChange) -> int:
+        """Propose it, and return its index. Raises ProposalRefused."""
+        index = self.core.propose_configuration(change, self._clock.monotonic_ns())
         self._kick()
+        return index
+
+    async def commit_configuration(self, change: ConfigurationChange) -> None:
+        """Propose it, and return once it is committed. Raises as `propose` does."""
+        future: asyncio.Future[Any] = self._loop.create_future()
+        index = self.change_configuration(change)
+        self._proposed[index] = (self.core.term, self._clock.monotonic_ns(), future)
+        await future
 
     def assert_configuration(self) -> None:
         """Replicate the one that an operator has forced on this server. Raises ProposalRefused."""

@@ -121,6 +121,11 @@ class Standing(Protocol):
 class Inquiry(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
     """Answered by the first server that is asked, whoever leads."""
 
+    @property
+    def has_effect(self) -> bool:
+        """Whether answering it changes anything. Such an inquiry is never sent twice."""
+        return False
+
     async def answer(self, server: Standing) -> Result_co:
         raise NotImplementedError
 
@@ -136,7 +141,12 @@ class Order(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
 Request = Query[Result] | Command[Result] | Inquiry[Result] | Order[Result]
 
 CHANGES = (Command, Order)
-"""What may have happened if the answer is lost."""
+"""The requests that only the leader carries out."""
+
+
+def has_effect(request: Request[Any]) -> bool:
+    """Whether the request may have changed something although its response is lost."""
+    return request.has_effect if isinstance(request, Inquiry) else isinstance(request, CHANGES)
 
 
 class Reply(msgspec.Struct, Generic[Result_co], frozen=True):

@@ -8,9 +8,11 @@ Rules (Consul: agent/consul/rpc.go, canRetry)
 ---------------------------------------------
 1. Within the hold timeout (and the time that a blocking query waits): "no leader" is always tried again, for
    nothing has happened; so is what could not be sent, or was one call too many; a lost connection only for
-   queries. It is tried again as soon as there is another leader or server to ask, and now and then.
-2. A command whose answer was lost is never sent again: nobody knows whether it happened, and the text says
-   so. (To an HTTP client that is a 500 with any text but NO_LEADER and TOO_MANY_CALLS.)
+   requests without an effect. It is tried again as soon as there is another leader or server to ask, and now
+   and then.
+2. A request with an effect (`has_effect`) is never sent again after its response was lost. It fails with
+   `Code.UNKNOWN`: a 500 whose text does not end in NO_LEADER, NO_SERVERS, NO_PATH or NOBODY_THERE. Those four
+   texts prove that the request had no effect. (Consul resends events, renewals and keyring changes.)
 3. A request that a server has passed on is answered or refused, not passed on again.
 4. An error that has crossed an RPC is prefixed "rpc error making call: ", once per crossing.
 5. A command that fits into no frame is refused: it would never be replicated, nor anything behind it.
@@ -46,7 +48,6 @@ from splitbrain.impl.server.guard import Guard
 from splitbrain.impl.server.pool import Pool
 from splitbrain.impl.server.queries import Queries, after_waiting, wait_ns_max
 from splitbrain.impl.server.requests import (
-    CHANGES,
     DEFAULT,
     Code,
     Identity,
@@ -55,6 +56,7 @@ from splitbrain.impl.server.requests import (
     Reply,
     Request,
     RequestFailed,
+    has_effect,
 )
 from splitbrain.impl.server.rpc import Clients, ConnectionLost, Unreachable
 from splitbrain.impl.server.servers import ServerInfo, ServerList
@@ -401,7 +403,7 @@ class Router:
             raise _Silent(f"rpc error getting client: failed to get conn: {error}") from error
         except ConnectionLost as error:
             text = f"rpc error making call: {error}"
-            if isinstance(request, CHANGES):
+            if has_effect(request):
                 raise RequestFailed(text, Code.UNKNOWN) from error
             raise _Silent(text) from error
         except RequestFailed as error:

@@ -25,13 +25,13 @@ from splitbrain.impl.ports import Address, Ports, Timer
 from splitbrain.impl.remembered import Remembered
 from splitbrain.impl.server.frames import FRAME_BYTES_MAX, GARBLED, RPC, Frames
 from splitbrain.impl.server.requests import (
-    CHANGES,
     Code,
     Options,
     Reply,
     Request,
     RequestFailed,
     decode_result,
+    has_effect,
     has_lasting_result,
 )
 
@@ -176,7 +176,7 @@ class Servant:
 
     async def _serve(self, call: Call, request: Request[Any]) -> None:
         message: Answer | Failure
-        done = isinstance(request, CHANGES)
+        done = has_effect(request)
         """If there is an answer, however long: then it is not to be tried again."""
         try:
             reply = await self._answer(request, call.options, call.forwarded)
@@ -426,7 +426,7 @@ class _Client:
         """Send nothing more. All calls fail but the writes that were sent: nobody can send these again."""
         self._end = why
         self._stop_opening()
-        self._fail(lambda request: not isinstance(request, CHANGES), why)
+        self._fail(lambda request: not has_effect(request), why)
 
     def _stop_opening(self) -> None:
         opening, self._opening = self._opening, None
