@@ -29,6 +29,7 @@ from collections.abc import Awaitable, Callable
 from random import Random
 from typing import Any, Protocol
 
+from splitbrain.harness.attempts import ATTEMPT, Attempt
 from splitbrain.harness.generator import (
     PENDING,
     Context,
@@ -263,7 +264,7 @@ class Interpreter:
 
     def _complete(
         self, thread: Thread, operation: Operation, kind: OpType, value: Any, error: str | None
-    ) -> None:
+    ) -> Op:
         process = operation.process
         assert process is not None
         node = None if isinstance(thread, str) else self._nodes[thread]
@@ -285,6 +286,7 @@ class Interpreter:
         except Exception as failure:  # as in `_pump`
             self.fail(failure)
         self._freed()
+        return event
 
     def _freed(self) -> None:
         """Go on after a thread has become free."""
@@ -339,19 +341,20 @@ class Interpreter:
                 operation = await self._next(thread)
                 seconds = PATIENCE + self._waits(operation)
                 patience = self._loop.call_later(seconds, self._take_over, thread, operation)
-                why, usable = None, True
+                why, usable, attempt = None, True, Attempt()
                 if client is None:
                     client, why = await self._open(thread)
                 if client is None:
                     ended: _End = "fail", operation.value, why
                 else:
+                    ATTEMPT.set(attempt)
                     ended, usable = await self._perform(thread, client, operation)
                 patience.cancel()
                 overdue = operation.process in self._overdue
                 if client is not None and (not usable or overdue):
                     self._discard(thread, client)
                     client = None
-                self._end_operation(thread, operation, ended)
+                attempt.complete(self._end_operation(thread, operation, ended))
                 if overdue:
                     return
         except Exception as failure:  # as above
@@ -372,12 +375,12 @@ class Interpreter:
         self._hire(thread)
         self._freed()
 
-    def _end_operation(self, thread: Thread, operation: Operation, ended: _End) -> None:
+    def _end_operation(self, thread: Thread, operation: Operation, ended: _End) -> Op:
         try:
-            self._complete(thread, operation, *ended)
+            return self._complete(thread, operation, *ended)
         except Unrecordable as bug:
             self._on_bug(str(bug))
-            self._complete(thread, operation, "info", operation.value, f"cannot be recorded: {bug}")
+            return self._complete(thread, operation, "info", operation.value, f"cannot be recorded: {bug}")
 
     async def _perform(self, thread: int, client: Client, operation: Operation) -> tuple[_End, bool]:
         """How it ended, and whether the client can go on."""

@@ -7,6 +7,7 @@ Rules
    `Internal.EventFire` and `Session.Renew` are classed as reads, and the error shown is the last attempt's.
    So no error of Consul proves that an event was not fired, or that a session was not renewed.
 3. An operation of several requests has one that decides it. After that one succeeds, no error is `Refused`.
+   The others are `auxiliary` if they may change a key.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from urllib.parse import quote
 
 import msgspec
 
+from splitbrain.harness.attempts import auxiliary
 from splitbrain.harness.history import Versioned
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.http import Answer, HttpClient
@@ -53,17 +55,14 @@ class FederatedClient(HttpClient):
 class ConsulKV:
     """One client's connection to Consul's KV interface. Values are stored as JSON."""
 
+    resends = False
+    """Whether the agents resend events and renewals (rule 2). proconsul's do not."""
+
     def __init__(
-        self,
-        client: HttpClient,
-        reads: str,
-        name: Callable[[str], str] = lambda node: node,
-        *,
-        resends: bool = False,
+        self, client: HttpClient, reads: str, name: Callable[[str], str] = lambda node: node
     ) -> None:
-        """`name`: what a node is called in the cluster now. `resends`: whether agents follow rule 2."""
+        """`name`: what a node is called in the cluster now."""
         self._client = client
-        self._resends = resends
         self._name = name
         self._query = {"consistent": "?consistent", "default": "", "stale": "?stale"}[reads]
         self._read: dict[tuple[str, bytes], int] = {}
@@ -112,7 +111,8 @@ class ConsulKV:
         checked(await self._client.request("DELETE", f"/v1/kv/{quote(key)}"))
 
     async def acquire(self, key: str) -> int:
-        await self._end_session(key)
+        with auxiliary():
+            await self._end_session(key)
         session = {"LockDelay": "0s", "TTL": LOCK_TTL}
         answer = checked(
             await self._client.request("PUT", "/v1/session/create", msgspec.json.encode(session))
@@ -151,8 +151,7 @@ class ConsulKV:
     async def lead(self, name: str, seconds: float) -> int:
         if (term := await self._renewed(name)) is not None:
             return term
-        # It may end with its node, too: then nobody else gets the key before the delay is over.
-        session = await self._session({"TTL": _milliseconds(seconds), "LockDelay": _milliseconds(seconds)})
+        session = await self._leader_session(seconds)
         if not await self._put(f"/v1/kv/{quote(name)}?acquire={session}", None):
             await self._give_up(session)
             raise Refused("another one leads")
@@ -185,12 +184,10 @@ class ConsulKV:
         his session, and one that says who has."""
         if await self._renewed(name) is not None:
             return
-        # Of a node that nobody sees die: it lasts until it is not renewed.
-        node = {"Node": SESSIONS_NODE, "Address": "127.0.0.1", "SkipNodeUpdate": True}
-        await self._prepare("/v1/catalog/register", node)
-        of_it = {"Node": SESSIONS_NODE, "NodeChecks": [], "TTL": _milliseconds(seconds)}
-        session = await self._session({**of_it, "LockDelay": "0s", "Behavior": "delete"})
-        if await self._put(f"/v1/kv/{quote(name)}/{session}?acquire={session}", None):
+        session = await self._timed_session(seconds, {"LockDelay": "0s", "Behavior": "delete"})
+        with auxiliary():
+            contends = await self._put(f"/v1/kv/{quote(name)}/{session}?acquire={session}", None)
+        if contends:
             for _ in range(CAS_TRIES):
                 path = f"/v1/kv/{quote(name)}/?recurse&consistent"
                 answer = checked(await self._client.request("GET", path))
@@ -221,8 +218,20 @@ class ConsulKV:
         if answer.status == 404:
             del self._leases[name]
             return None
-        checked(answer, resent=self._resends)
+        checked(answer, resent=self.resends)
         return term
+
+    async def _leader_session(self, seconds: float) -> str:
+        """Create a session whose keys no other session gets for so many seconds after each renewal."""
+        # It may end with its node, too: the lock delay covers that case.
+        return await self._session({"TTL": _milliseconds(seconds), "LockDelay": _milliseconds(seconds)})
+
+    async def _timed_session(self, seconds: float, given: Mapping[str, Any]) -> str:
+        """Create a session that only its TTL ends: it has no health check, and its node has no agent."""
+        node = {"Node": SESSIONS_NODE, "Address": "127.0.0.1", "SkipNodeUpdate": True}
+        await self._prepare("/v1/catalog/register", node)
+        timed = {"Node": SESSIONS_NODE, "NodeChecks": [], "TTL": _milliseconds(seconds)}
+        return await self._session({**timed, **given})
 
     async def _session(self, given: Mapping[str, Any]) -> str:
         answer = await self._prepare("/v1/session/create", given)
@@ -239,7 +248,8 @@ class ConsulKV:
     async def _give_up(self, session: str) -> None:
         """It ends by itself, if nobody hears that it may."""
         try:
-            await self._client.request("PUT", f"/v1/session/destroy/{session}")
+            with auxiliary():
+                await self._client.request("PUT", f"/v1/session/destroy/{session}")
         except (Refused, Indeterminate):
             pass
 
@@ -247,7 +257,7 @@ class ConsulKV:
 
     async def fire(self, name: str) -> None:
         answer = await self._client.request("PUT", f"/v1/event/fire/{quote(name, safe='')}")
-        checked(answer, resent=self._resends)
+        checked(answer, resent=self.resends)
 
     async def events(self) -> list[str]:
         answer = checked(await self._client.request("GET", "/v1/event/list"))

@@ -170,6 +170,8 @@ class Renew(Order[Session | None], frozen=True, tag="Session.Renew"):
         if session is None or driver.signs.get(self.id) == ENDING:
             return None
         driver.signs[self.id] = server.now_ns()
+        for callback in driver.observers.renewal:
+            callback(self.id)
         return session
 
 

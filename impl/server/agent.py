@@ -71,6 +71,7 @@ class Agent:
         gossip: type[Gossip] = Gossip,
         state: type[StateMachine] = StateMachine,
         driver: type[Driver] = Driver,
+        leadership: type[Leadership] = Leadership,
     ) -> None:
         self.config = config
         self._ports = ports
@@ -78,6 +79,7 @@ class Agent:
         self._gossip = gossip
         self._state = state
         self._make_driver = driver
+        self._make_leadership = leadership
         self._addresses: dict[str, Address] = {}
         """Of the servers that gossip shows, by id."""
         # Of its own, so that who is elected does not depend on what gossip and clients draw: a simulated run
@@ -190,7 +192,7 @@ class Agent:
         self._server_port = ServerPort(config, ports, lambda: self.tls, self._driver, self._answer)
         await self._server_port.open()
         self._membership = Membership(config, ports, self._driver, founder, self._router, self.members)
-        self._leadership = Leadership(
+        self._leadership = self._make_leadership(
             self._driver, ports.clock, self.members, (self._membership.reconcile, *duties)
         )
         if config.serf_wan_port is not None:

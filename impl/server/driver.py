@@ -127,6 +127,8 @@ class Observers:
     """The role, the term or the known leader has changed, or a snapshot was restored."""
     configuration: list[Callable[[], None]] = field(default_factory=list)
     """The cluster's configuration has changed."""
+    renewal: list[Callable[[str], None]] = field(default_factory=list)
+    """The session with this id was renewed."""
 
 
 class Driver:

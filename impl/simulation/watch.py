@@ -17,6 +17,7 @@ from splitbrain.impl.gossip import Gossip
 from splitbrain.impl.program import Program
 from splitbrain.impl.raft import Raft
 from splitbrain.impl.server import bootstrap, recovery
+from splitbrain.impl.simulation.effects import Effects, Ledger
 from splitbrain.impl.simulation.gossip.invariants import GossipInvariants
 from splitbrain.impl.simulation.raft.invariants import RaftInvariants
 from splitbrain.impl.simulation.steps import Steps
@@ -43,6 +44,7 @@ class Watch:
         self._nodes: dict[str, str] = {}
         """By the id that Raft knows a server by."""
         self._steps: Steps | None = None
+        self._effects: Effects | None = None
 
     @property
     def entries(self) -> int:
@@ -57,11 +59,20 @@ class Watch:
         """What they did (`steps`)."""
         return () if self._steps is None else self._steps.told()
 
+    def report_to(self, ledger: Ledger) -> None:
+        """Report requests and their effects from now on (`effects`)."""
+        self._effects = Effects(ledger)
+
     def started(self, node: str, program: Program) -> None:
         """An agent is about to run on the node: put observers on its parts.
 
         Who does not find its id on its own disk takes itself for another server, and has promised nothing.
         """
+        self._watch_cores(node, program)
+        if self._effects is not None:
+            program.make = self._effects.agent(program.make, node)
+
+    def _watch_cores(self, node: str, program: Program) -> None:
         parts: dict[str, Any] = getattr(program.make, "keywords", {})
         raft, gossip = parts.get("raft", Raft), parts.get("gossip", Gossip)
         state = parts.get("state", StateMachine)
@@ -74,6 +85,8 @@ class Watch:
         if self._steps is not None:
             raft = self._steps.server(raft, node)
             gossip = self._steps.member(gossip, node, program.config.node_name)
+        if self._effects is not None:
+            state = self._effects.state(state, datacenter, node)
         program.make = partial(
             make,
             raft=raft,

@@ -21,6 +21,7 @@ from splitbrain.impl.ports import Address
 from splitbrain.impl.raft import Configuration, Server
 from splitbrain.impl.samples import Samples
 from splitbrain.impl.server.agent_tokens import AgentTokens
+from splitbrain.impl.server.driver import Observers
 from splitbrain.impl.server.requests import (
     DEFAULT,
     Code,
@@ -122,6 +123,7 @@ class FakeAgent:
             machine=self.machine,
             propose=self._propose,
             signs={},
+            observers=Observers(),
             places=self.places,
             has_lease=lambda: True,
             read_barrier=barrier,

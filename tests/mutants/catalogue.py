@@ -59,6 +59,7 @@ LOGS = (
 )
 LINEARIZABLE = ("invalid: linearizable",)
 NOT_SERIALIZABLE = ("invalid: transactions",)
+EFFECTS = ("invalid: Failed Operations Have No Effect",)
 LOSSES = ("invalid: set-full", *LOGS, "invalid: Equal States")
 
 BUSY = {"rate": 200.0, "time_limit": 5.0}
@@ -99,7 +100,7 @@ MUTANTS: tuple[Mutant, ...] = (
         ("no liveness", "invalid: replicas"),
         {**SMALL, "rate": 5.0},
     ),
-    Mutant(27, "tests.mutants.client:TakesTimeoutsForRefusals", "register", "swarm", LINEARIZABLE),
+    Mutant(27, "tests.mutants.client:TakesTimeoutsForRefusals", "register", "swarm", EFFECTS),
     # Snapshots
     Mutant(
         30, "LabelsSnapshotsWithCommit", "set", "kill", LOSSES, {"extra": {"raft_snapshot_threshold": "4"}}
@@ -123,7 +124,7 @@ MUTANTS: tuple[Mutant, ...] = (
     # Transactions
     Mutant(51, "ReadsTransactionsAnywhere", "append", "partition", NOT_SERIALIZABLE),
     Mutant(52, "ChecksTransactionsWhenProposed", "append", "none", NOT_SERIALIZABLE, BUSY),
-    Mutant(61, "AppliesTransactionsInPart", "append", "none", NOT_SERIALIZABLE, BUSY),
+    Mutant(61, "AppliesTransactionsInPart", "append", "none", EFFECTS, BUSY),
     # Sessions, locks and services
     Mutant(53, "KeepsNoLockDelay", "leader", "partition,kill", ("invalid: locks",), seeds=100),
     Mutant(56, "FreesNothing", "leader", "kill", ("invalid: locks",)),

@@ -14,6 +14,7 @@ from splitbrain.impl.features.catalog.members import difference
 from splitbrain.impl.features.kv import Acquire
 from splitbrain.impl.features.sessions import ENDING, SESSIONS, Create, List, Renew, Session, end_expired
 from splitbrain.impl.gossip import Member
+from splitbrain.impl.server.driver import Observers
 from splitbrain.impl.server.requests import Options, RequestFailed
 from tests import states
 
@@ -134,7 +135,7 @@ async def test_a_renewal_that_comes_too_late_is_not_heard() -> None:
     """The session was ended while it was told that it lives on."""
     machine = states.empty()
     machine.store[SESSIONS].put(1, Session("one", "n1", ttl="10s", ttl_ns=10**10))
-    driver = SimpleNamespace(machine=machine, signs={"one": 1}, has_lease=lambda: True)
+    driver = SimpleNamespace(machine=machine, signs={"one": 1}, has_lease=lambda: True, observers=Observers())
     server: Any = SimpleNamespace(driver=driver, now_ns=lambda: 2)
     assert (await Renew("one").answer(server)) is not None
     driver.signs["one"] = ENDING

@@ -212,6 +212,8 @@ async def test_the_operator_removes_the_dead_and_nobody_whom_the_quorum_needs(
         await eventually(lambda: leader.statuses()[dead.name] == "failed", "it has failed")
         await asyncio.sleep(2)
         assert (await asked.agent.request(RemovePeer(f"{dead.host}:8300"))).result
+        core = leader.agent.raft
+        assert core.configuration_at(core.commit_index) == core.configuration, "it is committed"
         await eventually(lambda: dead.config.node_id not in leader.voters, "it is out")
 
 

@@ -6,14 +6,19 @@ import asyncio
 import contextlib
 import json
 import random
+from base64 import b64encode
 from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import dns.message
+import msgspec
 import pytest
 
+from splitbrain.harness.systems.clients import Indeterminate
+from splitbrain.harness.systems.consul_client import checked
+from splitbrain.harness.systems.http import Answer
 from splitbrain.impl.dns.answers import respond
 from splitbrain.impl.features.acl.changes import Link
 from splitbrain.impl.features.acl.orders import DeleteToken, SetToken
@@ -23,8 +28,11 @@ from splitbrain.impl.features.catalog import Node as CatalogNode
 from splitbrain.impl.features.catalog import Register, Service
 from splitbrain.impl.features.cluster import Name
 from splitbrain.impl.features.datacenters import Datacenters
+from splitbrain.impl.features.events import Event, Fire
+from splitbrain.impl.features.keyring import KeyringOperation
 from splitbrain.impl.features.kv import PAIRS, Get, Set
 from splitbrain.impl.features.query.rows import Failover, PreparedQuery, Put, Wanted
+from splitbrain.impl.gossip import keys
 from splitbrain.impl.server import rpc
 from splitbrain.impl.server.requests import Code, Options, Reply, RequestFailed
 from splitbrain.impl.server.routing import _Silent
@@ -114,6 +122,41 @@ async def test_a_write_whose_answer_is_lost_between_datacenters_is_not_sent_agai
         await dc1.switch.heal()
         await here.agent.request(Get("key"), THERE)
         assert there.times_logged(b"after") == 1
+
+
+async def test_an_event_whose_answer_is_lost_between_datacenters_is_not_sent_again(datacenters: Any) -> None:
+    async with datacenters((1, 0), (2, 0)) as (dc1, dc2):
+        await introduce(dc1, dc2)
+        await dc2.leader()
+        here = dc1["s1"]
+        await here.agent.request(Datacenters(), THERE)  # opens the connection
+        (there,) = (
+            one for one in dc2.servers if one.host == here.agent.wan.servers("dc2").front().address[0]
+        )
+        await dc1.switch.cut(there.host, here.host)
+        event = msgspec.msgpack.encode(Event("00000000-0000-4000-8000-000000000001", "a"))
+        firing = asyncio.ensure_future(here.agent.request(Fire("a", event), THERE))
+        await eventually(lambda: there.agent.events.named("a"), "it arrives")
+        dc1.switch.reset(there.host, here.host)
+        with pytest.raises(RequestFailed, match=r"^rpc error making call: EOF$") as told:
+            await firing
+        assert told.value.code is Code.UNKNOWN
+
+
+async def test_a_key_that_misses_a_datacenter_is_not_reported_as_refused(datacenters: Any) -> None:
+    old, new = bytes(32), bytes([1]) * 32
+    async with datacenters((1, 0), (1, 0), encrypt=b64encode(old).decode()) as (dc1, dc2):
+        await introduce(dc1, dc2)
+        here = dc1["s1"]
+        await dc2["s1"].stop()
+        await eventually(lambda: seen(here)["s1.dc2"] == "failed", "it has failed")
+        with pytest.raises(RequestFailed) as told:
+            await here.agent.request(KeyringOperation(keys.INSTALL, new))
+        assert told.value.code is Code.UNKNOWN
+        with pytest.raises(Indeterminate):
+            checked(Answer(500, {}, str(told.value).encode()))
+        (ring,) = (await here.agent.request(KeyringOperation(keys.LIST, here_only=True))).result
+        assert len(ring.keys) == 2
 
 
 async def test_a_server_that_is_gone_is_not_asked_a_second_time(datacenters: Any) -> None:

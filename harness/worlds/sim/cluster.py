@@ -6,7 +6,7 @@ Rules
 2. `kill` ends the process, and its kernel closes what it leaves behind; `power_off` ends the host.
 3. What a process logs is in its node's log, with the node's own time. What ends it, too.
 4. After every step of a process the program's `Watch` looks at it. What that finds wrong stops everything
-   where it is.
+   where it is. So does an operation that is recorded as `fail` and had an effect (`ledger`).
 """
 
 from __future__ import annotations
@@ -44,6 +44,7 @@ from splitbrain.harness.worlds.sim.clock import Clock
 from splitbrain.harness.worlds.sim.departures import Departures
 from splitbrain.harness.worlds.sim.disk import Disk
 from splitbrain.harness.worlds.sim.hosts import Host
+from splitbrain.harness.worlds.sim.ledger import Audited, Ledger
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.network import Network, ProcessNetwork
 from splitbrain.harness.worlds.sim.output import Log
@@ -427,6 +428,8 @@ class SimCluster:
             watch = self.watches[kind] = make()
             if self._tells and isinstance(watch, Telling):
                 watch.tell(self._loop.time)
+            if isinstance(watch, Audited):
+                watch.report_to(Ledger(self._violate_soon))
         return self.watches[kind]
 
     def _observer(self, node: str, watch: Watch) -> Callable[[], None]:
@@ -439,6 +442,11 @@ class SimCluster:
                 self._violated(f"{error} (seen on {node})")
 
         return look
+
+    def _violate_soon(self, what: str) -> None:
+        """Stop everything after the callback that is running, which may be a process's."""
+        with self._loop.outside():
+            self._loop.call_soon(self._violated, what, context=harness_context())
 
     def _violated(self, what: str) -> None:
         if self.violation is not None:

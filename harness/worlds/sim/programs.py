@@ -25,7 +25,8 @@ also have an attribute
 
     def watch() -> Watch: ...
 
-called once for all such programs of a cluster: what is verified after every step of their processes.
+called once for all such programs of a cluster: what is verified after every step of their processes. A watch
+that is `ledger.Audited` also has failed operations checked for effects.
 
 `ports` has the attributes of `Ports`. The program uses asyncio for everything else.
 

@@ -29,6 +29,7 @@ from contextvars import copy_context
 from itertools import islice
 from typing import TYPE_CHECKING, Any, cast
 
+from splitbrain.harness.attempts import ATTEMPT, open_attempt
 from splitbrain.harness.worlds import ORDINARY
 from splitbrain.harness.worlds.sim.hosts import Wire
 from splitbrain.harness.worlds.sim.loop import Callback
@@ -149,6 +150,9 @@ class End(asyncio.Transport):
         if self._ended and not self._closing:
             raise RuntimeError("Cannot call write() after write_eof()")  # in asyncio's words
         if data and not self._closing and not self._ended and (process is None or process.alive):
+            if process is None and self.peer.process is not None:
+                # What the peer does with a client's request, it does for the client's operation (`ledger`).
+                self.peer.context.run(ATTEMPT.set, open_attempt())
             self._send(DATA, bytes(data))
 
     def writelines(self, list_of_data: Iterable[Any]) -> None:

@@ -1,0 +1,55 @@
+"""The client operation on whose behalf code is running, for worlds that can see what an operation changed.
+
+The interpreter makes an `Attempt` current while a client performs an operation. A world attributes the
+client's requests to it, and is called back if the operation is recorded as `fail`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:  # a client may live on a host that has nothing but Python: histories need more
+    from splitbrain.harness.history import Op
+
+
+class Attempt:
+    """One client operation, from its invocation on."""
+
+    __slots__ = ("completion", "on_fail")
+
+    def __init__(self) -> None:
+        self.completion: Op | None = None
+        self.on_fail: list[Callable[[], None]] = []
+
+    @property
+    def has_failed(self) -> bool:
+        return self.completion is not None and self.completion.type == "fail"
+
+    def complete(self, completion: Op) -> None:
+        """Note the event that completed the operation in the history."""
+        self.completion = completion
+        if self.has_failed:
+            for callback in self.on_fail:
+                callback()
+
+
+ATTEMPT: ContextVar[Attempt | None] = ContextVar("attempt", default=None)
+
+
+def open_attempt() -> Attempt | None:
+    """Return the current attempt, unless it is complete: a task that a client started may outlive it."""
+    attempt = ATTEMPT.get()
+    return attempt if attempt is not None and attempt.completion is None else None
+
+
+@contextmanager
+def auxiliary() -> Iterator[None]:
+    """Mark requests that prepare an operation or clean up after it. They may take effect if it fails."""
+    token = ATTEMPT.set(None)
+    try:
+        yield
+    finally:
+        ATTEMPT.reset(token)

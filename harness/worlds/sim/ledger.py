@@ -1,0 +1,94 @@
+"""The check that an operation recorded as `fail` was applied nowhere.
+
+A program's `Watch` reports each change that is requested of a process, and each effect that a change has. A
+change is any hashable value that stays the same on its way through the cluster, such as a log entry's bytes.
+
+Rules
+-----
+1. A request belongs to the operation that last wrote to its connection (`streams.End.write`). Other requests
+   belong to no operation: the system's own, and those that a client marks as `auxiliary`.
+2. A request has at most one effect, however many nodes apply it. A request that the state machine refuses,
+   such as a compare-and-set, has none.
+3. Equal changes cannot be told apart. So the promise is broken when a change has more effects than it has
+   requests that did not fail, and one request did fail.
+4. The ledger only listens: it draws no random number, and schedules nothing before a violation.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Protocol, runtime_checkable
+
+import msgspec
+
+from splitbrain.harness.attempts import ATTEMPT, Attempt
+from splitbrain.harness.history import Op
+
+INVARIANT = "Failed Operations Have No Effect"
+
+
+@runtime_checkable
+class Audited(Protocol):
+    """A `Watch` that can report requests and their effects."""
+
+    def report_to(self, ledger: Ledger) -> None:
+        """Report to the ledger for all processes that start from now on."""
+        ...
+
+
+@dataclass(slots=True)
+class _Account:
+    """The requests and effects of one change."""
+
+    requests: int = 0
+    attempts: list[Attempt] = field(default_factory=list)
+    effects: dict[Hashable, str] = field(default_factory=dict)
+    """The description of each effect, as it was first seen."""
+
+
+class Ledger:
+    """The requests and effects of one cluster."""
+
+    def __init__(self, on_violation: Callable[[str], None]) -> None:
+        self._on_violation = on_violation
+        self._accounts: defaultdict[Hashable, _Account] = defaultdict(_Account)
+
+    def note_request(self, change: Hashable) -> None:
+        """Note a request. Call it in the context of the connection that the request came from."""
+        account = self._accounts[change]
+        account.requests += 1
+        if (attempt := ATTEMPT.get()) is not None:
+            account.attempts.append(attempt)
+            attempt.on_fail.append(partial(self._check, account))
+
+    def note_own_request(self, change: Hashable) -> None:
+        """Note a request that the system makes by itself."""
+        self._accounts[change].requests += 1
+
+    def note_effect(self, change: Hashable, effect: Hashable, description: str) -> None:
+        """Note that a change was applied. `effect` is equal on all nodes that apply the same request."""
+        account = self._accounts.get(change)
+        if account is not None and effect not in account.effects:
+            account.effects[effect] = description
+            self._check(account)
+
+    def _check(self, account: _Account) -> None:
+        if not account.effects:
+            return
+        failed = [one.completion for one in account.attempts if one.has_failed and one.completion]
+        if failed and len(account.effects) > account.requests - len(failed):
+            *others, last = failed
+            alike = f" (or one of {len(others)} other failed operations with an equal request)" * bool(others)
+            *_, effect = account.effects.values()
+            self._on_violation(f"{INVARIANT}: {_describe(last)}{alike}, but {effect}")
+
+
+def _describe(op: Op) -> str:
+    words = [op.f, *([] if op.key is None else [str(op.key)])]
+    if op.value is not None:
+        words.append(msgspec.json.encode(op.value).decode())
+    operation = f"`{' '.join(words)}` of process {op.process} on {op.node}"
+    return f"event {op.index} records {operation} as failed ({op.error})"

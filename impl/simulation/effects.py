@@ -1,0 +1,133 @@
+"""Reports what is requested of agents and what takes effect, so that a simulator can check failed operations.
+
+The effects are those that clients can observe:
+
+- a log entry that changes a key or a lock, on any server;
+- a session's renewal, on the leader;
+- an event's delivery, on any agent;
+- a service's registration or deregistration, on its agent.
+
+A new session, a catalog entry or a prepared query is not reported: clients make them to prepare an operation.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from itertools import count
+from typing import Any, Protocol
+
+from splitbrain.impl import gossip
+from splitbrain.impl.features import catalog, kv, sessions
+from splitbrain.impl.features.events import Fire
+from splitbrain.impl.program import AgentFactory
+from splitbrain.impl.server.agent import Agent
+from splitbrain.impl.server.driver import Driver
+from splitbrain.impl.server.leadership import Leadership
+from splitbrain.impl.server.requests import DEFAULT, Options, Reply, Request
+from splitbrain.impl.state import Command, StateMachine, encode_command
+
+
+class Ledger(Protocol):
+    """The simulator's side (`harness.worlds.sim.ledger`)."""
+
+    def note_request(self, change: Hashable) -> None: ...
+
+    def note_own_request(self, change: Hashable) -> None: ...
+
+    def note_effect(self, change: Hashable, effect: Hashable, description: str) -> None: ...
+
+
+class Effects:
+    """Puts observers on the agents of one cluster. No observer awaits anything of its own."""
+
+    def __init__(self, ledger: Ledger) -> None:
+        self._ledger = ledger
+        self._numbers = count()
+        """Identify effects that happen on a single node."""
+
+    def agent(self, make: AgentFactory, node: str) -> AgentFactory:
+        """Return a factory of the same agent, with observers."""
+
+        def make_observed(*arguments: Any) -> Agent:
+            agent: Agent = make(*arguments, leadership=self._leadership(node))  # type: ignore[call-arg]
+            self._observe_requests(agent)
+            self._observe_events(agent, node)
+            self._observe_services(agent, node)
+            return agent
+
+        return make_observed
+
+    def state(self, state: type[StateMachine], datacenter: str, node: str) -> type[StateMachine]:
+        """Return the same state machine, which reports each entry that changes a key."""
+        ledger = self._ledger
+
+        class Observed(state):  # type: ignore[valid-type,misc]
+            def apply(self, index: int, data: bytes) -> Any:
+                store = self.store
+                before = store[kv.PAIRS].index, store.generation
+                result = super().apply(index, data)
+                if (store[kv.PAIRS].index, store.generation) != before:
+                    ledger.note_effect(data, (datacenter, index), f"{node} applied it as log entry {index}")
+                return result
+
+        return Observed
+
+    def _leadership(self, node: str) -> type[Leadership]:
+        ledger, numbers = self._ledger, self._numbers
+
+        def renewed(id_: str) -> None:
+            ledger.note_effect(sessions.Renew(id_), next(numbers), f"{node} renewed the session {id_}")
+
+        class Observed(Leadership):
+            def __init__(self, driver: Driver, *others: Any) -> None:
+                super().__init__(driver, *others)
+                driver.observers.renewal.append(renewed)
+
+            async def apply(self, command: Command[Any]) -> Any:
+                # The entry that expires a session equals the one with which a client destroys it.
+                ledger.note_own_request(encode_command(command))
+                return await super().apply(command)
+
+        return Observed
+
+    def _observe_requests(self, agent: Agent) -> None:
+        request = agent.request
+
+        async def observed(asked: Request[Any], options: Options = DEFAULT) -> Reply[Any]:
+            if isinstance(asked, Fire):
+                self._ledger.note_request(asked.event)
+            elif isinstance(asked, sessions.Renew):
+                self._ledger.note_request(asked)
+            # Agents send catalog commands of their own past this observer, and those would be miscounted.
+            elif isinstance(asked, Command) and not isinstance(asked, catalog.FEATURE.commands):
+                self._ledger.note_request(encode_command(asked))
+            return await request(asked, options)
+
+        agent.request = observed  # type: ignore[method-assign,assignment]
+
+    def _observe_events(self, agent: Agent, node: str) -> None:
+        hear = agent.events.hear
+
+        def observed(told: gossip.UserEvent) -> None:
+            self._ledger.note_effect(told.payload, "delivery", f"{node} delivered the event")
+            hear(told)
+
+        agent.events.hear = observed  # type: ignore[method-assign]
+
+    def _observe_services(self, agent: Agent, node: str) -> None:
+        local, ledger = agent.local, self._ledger
+        register, deregister = local.register, local.deregister
+
+        async def observed_register(service: catalog.Service, *others: Any, **options: Any) -> None:
+            ledger.note_request(change := next(self._numbers))
+            await register(service, *others, **options)
+            ledger.note_effect(change, change, f"{node} registered {service.id}")
+
+        async def observed_deregister(id_: str) -> bool:
+            ledger.note_request(change := next(self._numbers))
+            if existed := await deregister(id_):
+                ledger.note_effect(change, change, f"{node} deregistered {id_}")
+            return existed
+
+        local.register = observed_register  # type: ignore[method-assign]
+        local.deregister = observed_deregister  # type: ignore[method-assign]
