@@ -2,14 +2,17 @@
 
 A leader that is cut off or slow cannot know that it still leads. It can know how long it does so at least:
 for as long as its session lasts after it was last renewed. Within that time there must be no other leader.
-Each has a greater term than all before it, and nobody who asks is shown an earlier leader than one that was
+Each has a greater term than all before it, and a fresh read never shows an earlier leader than one that was
 known.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Any
+
+import msgspec
 
 from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.locks import Locks
@@ -17,8 +20,10 @@ from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
+from splitbrain.harness.history import History
 from splitbrain.harness.interpreter import Client
 from splitbrain.harness.test import Checker, Test, Workload
+from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._contest import Contest
 
@@ -51,12 +56,34 @@ class Leader(Workload):
         return LeaderClient(await test.kv(cluster, node, "lead", "resign", "leader"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
+        locks = Locks(fencing=True, lease_seconds=LEASE_SECONDS, free_seconds=FREE_SECONDS)
         return (
-            Locks(fencing=True, lease_seconds=LEASE_SECONDS, free_seconds=FREE_SECONDS),
+            locks if test.fresh else _StaleObservers(locks),
             Availability(test.system.recovery_bound(test.options)),
             Stats(),
             Performance(),
         )
+
+
+@dataclass(frozen=True, slots=True)
+class _StaleObservers:
+    """The checker where reads may be stale: showing an earlier leader is `allowed`."""
+
+    locks: Locks
+
+    @property
+    def name(self) -> str:
+        return self.locks.name
+
+    def check(self, history: History) -> Verdict:
+        strict = self.locks.check(history)
+        if strict.valid != "invalid":
+            return strict
+        unobserved = (
+            msgspec.structs.replace(op, f="read") if op.f == "observe" else op for op in history.ops
+        )
+        promised = self.locks.check(History(unobserved))
+        return msgspec.structs.replace(strict, valid="allowed") if promised.valid == "valid" else promised
 
 
 class LeaderClient:

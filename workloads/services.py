@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.availability import Availability
+from splitbrain.checkers.hoped import Hoped
 from splitbrain.checkers.membership.discovery import Discovery
 from splitbrain.checkers.membership.indexes import Indexes
 from splitbrain.checkers.performance import Performance
@@ -26,6 +27,7 @@ from splitbrain.harness.interpreter import Client
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.test import Checker, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
+from splitbrain.workloads._freshness import has_fresh_reads, ordered_servers
 
 SERVICES = ("web", "db", "batch")
 """All clients that register anything have instances of the first ones. Of the last one a single client has a
@@ -73,10 +75,13 @@ class Services(Workload):
         return ServicesClient(await test.kv(cluster, node, "register", "deregister", "discover"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        fresh, servers = test.options.reads != "stale", test.nodes[: test.options.servers]
+        fresh = has_fresh_reads(test)
+        indexes: Checker = Indexes(fresh=fresh, nodes=ordered_servers(test), required=False)
+        if test.promise is not None and test.promise.model == "eventual":  # its indexes have no order
+            indexes = Hoped(Indexes(required=False))
         return (
-            Discovery(bound(test), test.nodes),
-            Indexes(fresh=fresh, nodes=servers, required=False),
+            Discovery(bound(test), test.nodes, () if fresh else test.nodes[: test.options.servers]),
+            indexes,
             Availability(test.system.recovery_bound(test.options)),
             Stats(),
             Performance(),

@@ -31,6 +31,7 @@ from splitbrain.harness.interpreter import Client
 from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Test, Workload
 from splitbrain.harness.worlds import Cluster
+from splitbrain.workloads._freshness import has_fresh_reads, has_ordered_servers
 
 KEYS = 3
 WRITES = 0.35
@@ -64,11 +65,10 @@ class Session(Workload):
         return SessionClient(await test.kv(cluster, node, "read", "write"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        stale = test.options.reads == "stale"
-        servers = test.nodes[: test.options.servers]
+        servers = Servers(test.nodes[: test.options.servers], one_sequence=True)
         return (
-            Servers(servers, one_sequence=True),
-            Sessions(() if stale else (*SINGLE, "causal")),
+            *([servers] if has_ordered_servers(test) else []),
+            Sessions((*SINGLE, "causal") if has_fresh_reads(test) else ()),
             Staleness(0.0 if test.promise is None or test.promise.fresh else test.promise.staleness),
             Availability(test.system.recovery_bound(test.options)),
             Stats(),

@@ -24,6 +24,7 @@ from splitbrain.harness.interpreter import Client
 from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import Checker, Test, Workload
 from splitbrain.harness.worlds import Cluster
+from splitbrain.workloads._freshness import has_fresh_reads, ordered_servers
 
 WAIT = 2.0
 """Seconds that a watch waits for a change."""
@@ -57,9 +58,8 @@ class Watch(Workload):
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         bound = test.system.recovery_bound(test.options)
-        servers = test.nodes[: test.options.servers]
         return (
-            WatchChecker(WAKE, bound, fresh=test.options.reads != "stale", nodes=servers),
+            WatchChecker(WAKE, bound, fresh=has_fresh_reads(test), nodes=ordered_servers(test)),
             Availability(bound),
             Stats(),
             Performance(),

@@ -13,7 +13,7 @@ Verifies
     and of every look, that it finds nothing that nobody had registered (*unexpected*).
 Does not verify
     what is found sooner; instances whose agents may have been replaced or moved since, disks and all;
-    addresses, ports and tags.
+    addresses, ports and tags; where answers may be stale, those given while a server is out of reach.
 Crashed operations
     An instance whose registration crashed may run or not, and so may one whose deregistration did.
 Algorithm and source
@@ -47,6 +47,9 @@ class Discovery:
     bound: float
     nodes: Sequence[str] = ()
     """Every agent; by default, every node that was asked."""
+    servers: Sequence[str] = ()
+    """Given if answers may be stale: a look is judged only where all of these are within reach. A majority
+    is not enough, because the system may have removed some of them from its configuration."""
 
     @property
     def name(self) -> str:
@@ -60,7 +63,8 @@ class Discovery:
         check = _Check(self.bound, Membership.of(history, nodes), ran, looks)
         check.unexpected()
         for stretch, component in check.membership.undisturbed():
-            check.settled(stretch, component)
+            if component.issuperset(self.servers):
+                check.settled(stretch, component)
         validities: list[Validity] = ["valid"]
         if check.evidence:
             validities.append("invalid")

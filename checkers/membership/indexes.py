@@ -13,8 +13,8 @@ Does not verify
     that who waits is woken in time (`checkers.versions.watch` does, for keys), or that an index stays while
     nothing changes. Answers without an index say nothing.
 Algorithm and source
-    Consul's documentation, "Blocking Queries": an index may go back only when a server's state is restored by
-    hand, which no test here does.
+    docs/proconsul.md, "Promises". Consul's own page on blocking queries lets an index go back, so there a
+    violation is `allowed`.
 Complexity
     O(n log n) for n answers.
 """
@@ -63,7 +63,8 @@ class Indexes:
         answers = _Answers(history, rows.tolist())
         evidence = [*answers.back(None if self.fresh else Lives(history, self.nodes)), *answers.ambiguous()]
         indexes = len(answers.of_index)
-        summary = f"{len(rows)} answers had {indexes} indexes, which never went back."
+        order = "never went back" if self.fresh else "went back nowhere that they must not"
+        summary = f"{len(rows)} answers had {indexes} indexes, which {order}."
         return Verdict(
             checker=self.name,
             valid="invalid" if evidence else "valid",

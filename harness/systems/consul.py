@@ -11,17 +11,11 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.systems import MembershipBounds, Options
+from splitbrain.harness.systems import MembershipBounds, Options, Promise, consul_promises
+from splitbrain.harness.systems.consul_client import ConsulKV
 from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.known import Known, lacking
-from splitbrain.harness.systems.proconsul import (
-    HTTP_PORT,
-    LEADERLESS,
-    SLACK,
-    SYNC_INTERVAL,
-    Proconsul,
-    detection,
-)
+from splitbrain.harness.systems.proconsul import HTTP_PORT, SLACK, Proconsul, detection, leaderless
 from splitbrain.harness.worlds import Cluster
 
 _GOSSIP_KEYS = ("probe_interval", "probe_timeout", "gossip_interval", "suspicion_mult")
@@ -29,6 +23,9 @@ _GOSSIP_KEYS = ("probe_interval", "probe_timeout", "gossip_interval", "suspicion
 PUSH_PULL_INTERVAL = 30.0
 RECONNECT_INTERVAL = 30.0
 TCP_TIMEOUT = 10.0
+SYNC_INTERVAL = 120.0
+"""Seconds until an agent repairs a failed sync with the catalog: the anti-entropy interval of a minute, and a
+random stagger of as much again (agent/ae/ae.go)."""
 
 _LIMITS = "https://developer.hashicorp.com/consul/api-docs/features/consistency"
 
@@ -60,11 +57,25 @@ KNOWN: Sequence[Known] = (
 )
 
 
+class _KV(ConsulKV):
+    """A client that relies only on what Consul guarantees."""
+
+    resends = True
+
+    async def _leader_session(self, seconds: float) -> str:
+        # Consul checks a lock delay before it commits an acquire, and calls the delay "not bulletproof".
+        return await self._timed_session(seconds, {"LockDelay": "0s"})
+
+
 class Consul(Proconsul):
     """One datacenter or several of Consul agents."""
 
     name = "consul"
     packages = ()
+    _kv_type = _KV
+
+    def promises(self, options: Options) -> Mapping[str, Promise]:
+        return consul_promises.of_consul(options, self._known_bounds(options))
 
     def missing(self, options: Options) -> str | None:
         return None if options.agent else lacking({"consul": "consul, from HashiCorp's repository"}, {})
@@ -92,11 +103,11 @@ class Consul(Proconsul):
         return version
 
     def _config(self, cluster: Cluster, everywhere: Options, node: str) -> dict[str, Any]:
-        config = super()._config(cluster, everywhere, node)
-        for pool in ("gossip_lan", "gossip_wan"):
-            if pool in config:
-                config[pool] = {key: config[pool][key] for key in _GOSSIP_KEYS}
-        return {**config, "disable_update_check": True}
+        return {"disable_update_check": True, **super()._config(cluster, everywhere, node)}
+
+    def _gossip(self, probe_interval: float, probe_timeout: float) -> dict[str, Any]:
+        pool = super()._gossip(probe_interval, probe_timeout)
+        return {key: pool[key] for key in _GOSSIP_KEYS}
 
     def membership_bounds(self, options: Options) -> MembershipBounds:
         """As proconsul's, by the same formulas, with Serf's own patience for members that it has lost."""
@@ -112,8 +123,8 @@ class Consul(Proconsul):
                 f"push/pull interval {PUSH_PULL_INTERVAL:g} s + {SLACK:g} s"
             ),
             spread=2 * PUSH_PULL_INTERVAL + SLACK,
-            discover=max(detect, converge, LEADERLESS) + SYNC_INTERVAL + SLACK,
+            discover=max(detect, converge, leaderless(options)) + SYNC_INTERVAL + SLACK,
         )
 
     def recovery_bound(self, options: Options) -> float:
-        return LEADERLESS + RECONNECT_INTERVAL
+        return leaderless(options) + RECONNECT_INTERVAL

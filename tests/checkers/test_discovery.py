@@ -77,5 +77,11 @@ def test_whose_change_has_no_answer_may_run_or_not(recorded: Recorded) -> None:
         assert judged(recorded, begun, ended, gone, look(7, names)).valid == "unknown"
 
 
+def test_stale_answers_are_judged_only_where_all_servers_are_within_reach(recorded: Recorded) -> None:
+    history = recorded(*change(1, "register", "a"), *kill(2), *look(6, "a"))
+    assert Discovery(3.0, NODES, servers=NODES).check(history).valid == "unknown"
+    assert Discovery(3.0, NODES, servers=("n2", "n3")).check(history).valid == "invalid"
+
+
 def test_the_command_line_names_it() -> None:
     assert checker_named("discovery:20") == Discovery(20.0)

@@ -7,9 +7,13 @@ from typing import Any
 
 import pytest
 
+from splitbrain.checkers.locks import Locks
+from splitbrain.harness.history import Versioned
 from splitbrain.harness.simulation.scenario import Simulated, simulate_seed
 from splitbrain.harness.simulation.sweep import Plan
+from splitbrain.harness.systems.consul import Consul
 from splitbrain.harness.systems.consul_client import ConsulKV
+from splitbrain.harness.systems.proconsul import Proconsul
 from splitbrain.impl import gossip
 from splitbrain.impl.features import sessions
 from splitbrain.impl.features.catalog import members
@@ -47,9 +51,32 @@ def test_a_session_that_ends_too_early_makes_two_leaders(monkeypatch: pytest.Mon
 
 
 def test_who_asks_any_server_is_shown_leaders_that_are_none_any_more() -> None:
-    outcome = first_failure("leader", 10.0, nodes=5, reads="stale")
-    assert outcome.failure == "invalid: locks"
+    outcomes = (run("leader", 10.0, 5, seed, reads="stale") for seed in (2, 3, 1, 4, 5))
+    outcome = next(one for one in outcomes if one.results.outcome != "valid")
+    assert outcome.results.outcome == "allowed"
     assert "Old holder shown" in outcome.results.summary
+    assert Locks(fencing=True).check(outcome.history).valid == "invalid", "with fresh reads"
+
+
+def test_stale_reads_do_not_excuse_two_leaders(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sessions, "TTL_FACTOR", 0.2)
+    monkeypatch.setattr(sessions, "LOCK_DELAY_NS_MAX", 0)
+    outcome = first_failure("leader", 8.0, reads="stale")
+    assert outcome.failure == "invalid: locks"
+    assert "Two holders at once" in outcome.results.summary
+
+
+def test_an_index_that_goes_back_is_allowed_where_that_is_documented(monkeypatch: pytest.MonkeyPatch) -> None:
+    discover = ConsulKV.discover
+
+    async def lagging(self: ConsulKV, service: str, index: int, wait: float) -> Versioned:
+        found = await discover(self, service, index, wait)
+        return Versioned(found.value, 1) if index else found
+
+    monkeypatch.setattr(ConsulKV, "discover", lagging)
+    assert run("services", 3.0, 1, nemesis="none").failure == "invalid: indexes"
+    monkeypatch.setattr(Proconsul, "promises", Consul.promises)
+    assert run("services", 3.0, 1, nemesis="none").results.outcome == "allowed"
 
 
 def test_a_semaphore_without_compare_and_set_has_too_many_in_it(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,174 @@
+"""What proconsul and Consul promise of each workload.
+
+proconsul's promises are those of docs/proconsul.md. Consul's documentation promises less: it bounds neither
+the staleness of default reads nor the error of coordinates, it guarantees no delivery of events, and it lets
+the index of a blocking query go back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from splitbrain.harness.systems import MembershipBounds, Options, Promise
+
+MANUAL = "docs/proconsul.md, Promises"
+
+
+def _page(path: str) -> str:
+    return f"https://github.com/hashicorp/consul/blob/v1.15.4/website/content/{path}.mdx"
+
+
+CONSISTENCY = _page("api-docs/features/consistency")
+SESSIONS = _page("docs/dynamic-app-config/sessions")
+SEMAPHORES = _page("commands/lock")
+
+_TRANSACTIONAL = ("append", "wr", "bank", "long-fork")
+
+_CONSUL_SOURCES: Mapping[str, str] = {
+    **dict.fromkeys(("register", "set", "session", "cross-dc"), CONSISTENCY),
+    **dict.fromkeys(_TRANSACTIONAL, _page("api-docs/txn")),
+    **dict.fromkeys(("lock", "mutex", "leader", "gossip"), SESSIONS),
+    "semaphore": SEMAPHORES,
+    "watch": _page("api-docs/features/blocking"),
+    "events": _page("commands/event"),
+    "services": f"{_page('docs/architecture/anti-entropy')} and {_page('api-docs/features/blocking')}",
+    "failover": _page("api-docs/query"),
+    "coordinates": _page("docs/architecture/coordinates"),
+}
+
+_ANYWHERE = ("register", "set", *_TRANSACTIONAL)
+"""Workloads whose clients may be in another datacenter than the keys that they use."""
+
+_TRANSACTIONS: Mapping[str, Promise] = {
+    "consistent": Promise(
+        "Strict serializable: a transaction is one log entry, and a read-only transaction is confirmed with "
+        "a quorum.",
+        model="strict-serializable",
+    ),
+    "default": Promise(
+        "Serializable, and strict but for a short window: a leader that was cut off or paused may answer "
+        "read-only transactions from an old state.",
+        model="serializable",
+    ),
+    "stale": Promise(
+        "Serializable: any server answers read-only transactions from its own state. That state may be old, "
+        "but it is the result of a prefix of the log.",
+        model="serializable",
+    ),
+}
+
+
+def of_proconsul(options: Options, bounds: MembershipBounds | None, window: float) -> dict[str, Promise]:
+    """Return proconsul's promises. `bounds` is None if the gossip parameters are not the adapter's. `window`
+    is the number of seconds by which a default read may be stale."""
+    return {name: replace(one, source=MANUAL) for name, one in _promises(options, bounds, window).items()}
+
+
+def of_consul(options: Options, bounds: MembershipBounds | None) -> dict[str, Promise]:
+    """Return Consul's promises: proconsul's, without what Consul's documentation does not say."""
+    promised = _promises(options, bounds, None)
+    unpromised = ["events", "gossip", "coordinates"]
+    if "discovery_max_stale" in (options.upgraded().extra or {}):  # any server may execute a prepared query
+        unpromised.append("failover")
+    for name in promised.keys() & unpromised:
+        promised[name] = replace(promised[name], given=False)
+    if bounds is not None and "services" in promised:
+        # Blocking health queries are answered from the agent's own view, even with `consistent`
+        # (agent/rpcclient/health/health.go). Without that backend, the index may still go back.
+        said = f"{_discovery(bounds, fresh=False)} Answers may be stale, and their index may go back."
+        promised["services"] = Promise(said, model="eventual")
+    return {name: replace(one, source=_CONSUL_SOURCES[name]) for name, one in promised.items()}
+
+
+def _promises(options: Options, bounds: MembershipBounds | None, window: float | None) -> dict[str, Promise]:
+    promised = _of_keys(options, window)
+    if options.datacenters == 1:
+        return promised | ({} if bounds is None else _of_gossip(options, bounds))
+    reads = promised["register"]
+    each = "This holds for each datacenter's keys, and for clients in any datacenter."
+    promised = {name: promised[name] for name in _ANYWHERE}
+    promised["cross-dc"] = replace(reads, sentence=f"{reads.sentence} {each}")
+    if bounds is not None:
+        promised["failover"] = Promise(
+            "A query for a lost service finds it in another datacenter, and locally again once it is back. "
+            f"Each switch takes at most {bounds.discover:.1f} s."
+        )
+        promised["coordinates"] = Promise(
+            "Every server knows its distance to the others, with a median error of at most 25%."
+        )
+    return promised
+
+
+def _of_keys(options: Options, window: float | None) -> dict[str, Promise]:
+    reads = _reads(options, window)
+    stale_sessions = Promise(
+        "Any server answers from its own state, which only moves forward through one log. A session may miss "
+        "its own writes.",
+        model="consistent-prefix",
+    )
+    return {
+        **dict.fromkeys(("register", "set"), reads),
+        "session": stale_sessions if options.reads == "stale" else reads,
+        "watch": _with_order(
+            options,
+            "A blocking query is answered at the first version after its index, or when its wait is over.",
+        ),
+        "lock": Promise(
+            "Each holder of a lock has a greater index than all earlier holders. A write that checks the "
+            "session is refused once the lock is lost. Two clients may believe that they hold the lock."
+        ),
+        "mutex": Promise("A lock has one holder at a time.", given=False),
+        "leader": Promise(
+            "After each renewal, the holder of a key is the only holder for its session's TTL. Each holder "
+            "has a greater index than all earlier holders."
+            + ("" if reads.fresh else " A read may show an earlier holder."),
+            model=reads.model,
+        ),
+        "semaphore": Promise("Holders never exceed the limit, as long as their sessions cannot have ended."),
+        **dict.fromkeys(_TRANSACTIONAL, _TRANSACTIONS[options.reads]),
+    }
+
+
+def _reads(options: Options, window: float | None) -> Promise:
+    if options.reads == "consistent":
+        return Promise("Linearizable: each consistent read is confirmed with a quorum.")
+    if options.reads == "stale":
+        said = "Writes are linearizable. Reads may be stale: any server answers from its own state."
+        return Promise(said, model="consistent-prefix")
+    until = "it learns that it was deposed" if window is None else "its lease runs out"
+    return Promise(
+        "Linearizable but for a short window: a leader that was cut off or paused may serve stale values "
+        f"until {until}.",
+        model="consistent-prefix",
+        staleness=window,
+    )
+
+
+def _of_gossip(options: Options, bounds: MembershipBounds) -> dict[str, Promise]:
+    return {
+        "gossip": Promise(
+            f"A dead agent is seen failed by all others within {bounds.detect:.1f} s, a live one never, and "
+            f"all agents agree again within {bounds.converge:.1f} s after a heal."
+        ),
+        "events": Promise(f"An event reaches every agent within {bounds.spread:.1f} s, and none twice."),
+        "services": _with_order(options, _discovery(bounds, fresh=options.reads == "consistent")),
+    }
+
+
+def _discovery(bounds: MembershipBounds, *, fresh: bool) -> str:
+    clients = "Clients" if fresh else "While all servers are within reach, clients"
+    seconds = f"{bounds.discover:.1f} s"
+    return f"{clients} find exactly the running instances, once {seconds} have passed without a change."
+
+
+def _with_order(options: Options, sentence: str) -> Promise:
+    """Return the promise of a blocking query, with what the read mode adds about its index."""
+    order = {
+        "consistent": "The index does not go back.",
+        "default": "The index may go back when the leader changes.",
+        "stale": "The index does not go back on any one server.",
+    }[options.reads]
+    return Promise(
+        f"{sentence} {order}", model=None if options.reads == "consistent" else "consistent-prefix"
+    )
