@@ -128,11 +128,26 @@ def test_early_and_large_messages_arrive_also_at_n0() -> None:
         ("type", "its type must be echo_ok or error"),
         ("field", "the field `echo` is missing"),
         ("in_reply_to", "set it to the request's msg_id"),
+        ("line", "printed a line over the limit of 64 MiB: write one message per line"),
+        ("deep", "nested over the limit of 128 levels"),
+        ("number", "over the limit of 4,300 digits: send it as a string"),
     ],
 )
 def test_a_mistake_in_the_protocol_is_told_with_its_remedy(mistake: str, told: str) -> None:
     results = play(scenario("echo", STRICT, mistake)).results
     assert results.outcome == "setup failed" and results.summary.endswith(told), results
+
+
+@real
+def test_a_program_that_crashes_because_it_counts_from_n0_gets_the_option() -> None:
+    results = play(scenario("echo", STRICT, "counts")).results
+    assert results.outcome == "setup failed" and "--setting=first=n0" in results.summary, results
+
+
+@real
+def test_a_message_to_a_client_without_in_reply_to_is_ignored() -> None:
+    results = play(scenario("echo", STRICT, "stray")).results
+    assert results.outcome == "valid", results
 
 
 @pytest.mark.parametrize(
@@ -203,7 +218,44 @@ def test_a_sequential_store_goes_only_forward_and_may_be_behind() -> None:
     assert ask("lin-kv", "n1", "cas", to=1, create_if_not_exists=True, **{"from": 0})["type"] == "cas_ok"
     assert ask("lin-kv", "n2", "read")["value"] == 1
     assert ask("lin-tso", "n2", "read")["code"] == 10
-    assert ask("lin-kv", "n2", "write")["code"] == 12
+
+
+def test_services_treat_missing_fields_and_equality_as_maelstrom_does() -> None:
+    services = Services()
+
+    def ask(type_: str, **fields: Any) -> dict[str, Any]:
+        return services.answer("lin-kv", "n1", {"type": type_, "key": "x", **fields})
+
+    assert ask("cas", to=1, create_if_not_exists=True)["type"] == "cas_ok"
+    assert ask("cas", to=2, create_if_not_exists=True)["code"] == 22
+    assert ask("cas", **{"from": True, "to": 2})["code"] == 22
+    assert ask("write")["type"] == "write_ok"
+    assert ask("read")["value"] is None
+    assert [services.answer("lin-tso", "n1", {"type": "ts"})["ts"] for _ in range(2)] == [0, 1]
+
+
+@pytest.mark.parametrize(
+    ("request_", "is_barrier"),
+    [
+        ({"type": "write", "value": "same"}, False),
+        ({"type": "cas", "from": "same", "to": "same"}, False),
+        ({"type": "cas", "from": "other", "to": "new"}, False),
+        ({"type": "write", "value": "new"}, True),
+    ],
+)
+def test_only_a_change_is_a_barrier_in_seq_kv(request_: dict[str, Any], is_barrier: bool) -> None:
+    services, lags = Services(), []
+    for round_ in range(20):
+
+        def ask(node: str, **body: Any) -> dict[str, Any]:
+            return services.answer("seq-kv", node, body)
+
+        ask("n1", type="write", key=round_, value="same")
+        for value in range(50):
+            ask("n1", type="write", key="x", value=value)
+        ask("n2", key=round_, **request_)
+        lags.append(49 - ask("n2", type="read", key="x")["value"])
+    assert (max(lags) == 0) == is_barrier and max(lags) < 32
 
 
 def test_an_answer_that_says_something_else_is_refused() -> None:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import inspect
 import json
 import os
+import re
 import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
@@ -20,15 +21,18 @@ from splitbrain.harness.systems import Options, Promise, System, await_nodes
 from splitbrain.harness.systems.maelstrom import relay
 from splitbrain.harness.systems.maelstrom.client import Client
 from splitbrain.harness.systems.maelstrom.hub import Hub
+from splitbrain.harness.systems.maelstrom.services import Code
 from splitbrain.harness.systems.maelstrom.settings import Settings
-from splitbrain.harness.worlds import Cluster
+from splitbrain.harness.worlds import Cluster, SetupError
 
 SOURCE = "https://github.com/jepsen-io/maelstrom/blob/main/doc/workloads.md"
 INIT_SECONDS = 15.0
+ELECTION_SECONDS = 5.0
+"""How long the start of a run waits for a node that answers with a temporary error."""
 
 
 class Maelstrom(System):
-    """One program a node. Implements `protocol.Transparent`."""
+    """One program a node. Implements `protocol.Transparent` and `RejectsProbes`."""
 
     name = "maelstrom"
     settings = Settings.__struct_fields__
@@ -89,7 +93,18 @@ class Maelstrom(System):
             self._hub_of(cluster, options).check_ready(node)
             return ""
 
-        await await_nodes(cluster, min(timeout, INIT_SECONDS + len(cluster.nodes)), not_ready)
+        try:
+            await await_nodes(cluster, min(timeout, INIT_SECONDS + len(cluster.nodes)), not_ready)
+        except SetupError as error:
+            raise SetupError(self._hub_of(cluster, options).explain(str(error))) from error
+
+    def is_serving_despite(self, error: str, *, starting_for: float = 0.0) -> bool:
+        """Maelstrom sends no probes, so a program may reject ours, which read keys before any write."""
+        found = re.match(r"error (\w+):", error)
+        if found is None:
+            return False
+        lasting = {str(code.value) for code in Code} - {str(Code.TEMPORARILY_UNAVAILABLE.value)}
+        return found[1] in lasting or starting_for > ELECTION_SECONDS
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
         return Client(self._hub_of(cluster, options), node)

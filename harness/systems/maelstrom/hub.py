@@ -26,6 +26,9 @@ _HUB = "c0"
 """The sender of `init` and `topology`."""
 _CLIENT = re.compile(r"c\d+")
 _RETRY_SECONDS = 0.02
+_UNMATCHED_MAX = 3
+"""Requests in a row whose only reply lacks `in_reply_to`, before the node's first proper reply."""
+FIRST_N0 = "add --setting=first=n0"
 
 
 @dataclass
@@ -35,6 +38,8 @@ class _Process:
     writer: asyncio.StreamWriter | None = None
     ready: bool = False
     has_topology: bool = False
+    unmatched: str = ""
+    """The last message to a client that had no `in_reply_to`."""
     clock: Clock = field(default_factory=Clock)
 
 
@@ -54,6 +59,9 @@ class Hub:
         self._attending: dict[str, asyncio.Task[None]] = {}
         self._all_listen = asyncio.Event()
         self._broadcasting = False
+        self._answering: set[str] = set()
+        """The nodes for which a client has received a reply."""
+        self._unmatched = dict.fromkeys(cluster.nodes, 0)
         self._mistake = ""
         """The first violation of the protocol by any program. Every request from then on reports it."""
         self._requests: dict[tuple[str, int], tuple[str, asyncio.Future[Body]]] = {}
@@ -73,12 +81,15 @@ class Hub:
         if self._processes[node].writer is None:
             raise Refused(f"{node} does not run")
         if not self._processes[node].ready:
-            raise Refused(f"{node} has not answered `init`: does the program flush its output?")
+            why = self._describe_unmatched(node) or "does the program flush its output?"
+            raise Refused(f"{node} has not answered `init`: {why}")
 
     async def ask(self, client: str, node: str, body: Body) -> Body:
         """The body of the reply, from any node. Raises Indeterminate, and as `check_ready` does."""
         self.check_ready(node)
-        return await self._request(client, node, body)
+        reply = await self._request(client, node, body)
+        self._answering.add(node)
+        return reply
 
     async def introduce(self, node: str) -> None:
         """Send `topology`, once in the life of a process. Later processes get it right after `init`."""
@@ -140,8 +151,23 @@ class Hub:
         try:
             self._send(client, node, {**body, "msg_id": msg_id})
             return await reply
+        except asyncio.CancelledError:
+            self._count_unmatched(node)
+            raise
         finally:
             del self._requests[client, msg_id]
+
+    def _count_unmatched(self, node: str) -> None:
+        """After a timeout, end the set-up of a node that would never become ready, with the remedy."""
+        if node not in self._answering and (mistake := self._describe_unmatched(node)):
+            self._processes[node].unmatched = ""
+            self._unmatched[node] += 1
+            if self._unmatched[node] == _UNMATCHED_MAX:
+                self.reject(mistake)
+
+    def _describe_unmatched(self, node: str) -> str:
+        says = self._processes[node].unmatched
+        return says and f"{node} replied `{says}` without `in_reply_to`: set it to the request's msg_id"
 
     def _send(self, sender: str, node: str, body: Body) -> None:
         id_ = next(self._ids)
@@ -151,6 +177,9 @@ class Hub:
             writer.write(f"{id_} {json.dumps(message)}\n".encode())
 
     def _hear(self, node: str, process: _Process, report: Report) -> None:
+        if report.mistake:
+            self.reject(f"{node} printed {report.mistake}")
+            return
         now = self._now()
         moment = process.clock.read(report.at, now[1])
         if report.to is None:
@@ -164,14 +193,19 @@ class Hub:
             self._send(report.to, node, self._services.answer(report.to, node, report.body))
         elif not _CLIENT.fullmatch(report.to):
             known = ", ".join([*self._nodes, *SERVICES])
-            remedy = "add --setting=first=n0" if report.to == "n0" else f"there are {known}, and clients"
+            remedy = FIRST_N0 if report.to == "n0" else f"there are {known}, and clients"
             self.reject(f"{node} sent `{report.says}` to {report.to!r}, which does not exist: {remedy}")
         elif not isinstance(msg_id := report.body.get("in_reply_to"), int):
-            self.reject(
-                f"{node} replied `{report.says}` without `in_reply_to`: set it to the request's msg_id"
-            )
+            process.unmatched = report.says  # Maelstrom's clients ignore it
         elif (request := self._requests.get((report.to, msg_id))) and not request[1].done():
             request[1].set_result(report.body)
+
+    def explain(self, failure: str) -> str:
+        """Add the likely cause to the message about a program that ended or hung before it was ready."""
+        if self._mistake or self.settings.first == "n0":
+            return self._mistake or failure
+        first, newline, log = failure.partition("\n")
+        return f"{first} (if the program numbers the nodes from n0, {FIRST_N0}){newline}{log}"
 
     def reject(self, mistake: str) -> SetupError:
         """A program broke the protocol. Only the first mistake is told: it would come a thousand times."""
@@ -187,7 +221,7 @@ class Hub:
 
 async def _connect(cluster: Cluster, node: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """As `asyncio.open_connection`, to the node's relay. Raises OSError."""
-    reader = asyncio.StreamReader(limit=relay.LINE_MAX)
+    reader = asyncio.StreamReader(limit=relay.REPORT_MAX)
     protocol = asyncio.StreamReaderProtocol(reader)
     transport, _ = await cluster.connect(lambda: protocol, node, relay.HUB_PORT)
     return reader, asyncio.StreamWriter(transport, protocol, reader, asyncio.get_running_loop())

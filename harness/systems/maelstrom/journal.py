@@ -26,6 +26,8 @@ class Report(msgspec.Struct):
     says: str = ""
     body: dict[str, Any] | None = None
     """Of a message that is not for a node."""
+    mistake: str = ""
+    """The limit that the program's output has exceeded. Such a report is about no message."""
 
 
 @dataclass(slots=True)

@@ -29,11 +29,17 @@ from typing import Any
 
 HUB_PORT, PEER_PORT = 7000, 7001
 LINE_MAX = 1 << 26
+"""Bytes in a line of the program's output."""
+REPORT_MAX = 8 * LINE_MAX
+"""Bytes in a line between the relay and the hub. Encoding a message again can make it longer."""
+NESTING_MAX = 128
+"""Of a message to a client or a service. Messages between nodes may nest as deeply as Python can parse."""
 DATAGRAM_MAX = 16_000
 CONNECT_MS = 900
 """Less than TCP waits before it tries again: a cut loses a large message, as it loses a datagram."""
 EXCERPT_MAX = 300
 _EARLY_MAX = 10_000
+_WARNINGS_MAX = 1000
 _BUFFER_BYTES = 1 << 24
 _SO_RXQ_OVFL = 40
 
@@ -45,12 +51,19 @@ def excerpt(body: dict[str, Any]) -> str:
         for name, value in body.items()
         if name not in ("type", "msg_id", "in_reply_to")
     )
-    parts = [str(body.get("type")), fields if len(fields) <= EXCERPT_MAX else f"{fields[:EXCERPT_MAX]}…"]
+    parts = [
+        str(body.get("type"))[:EXCERPT_MAX],
+        fields if len(fields) <= EXCERPT_MAX else f"{fields[:EXCERPT_MAX]}…",
+    ]
     if body.get("in_reply_to") is not None:
         parts.append(f"re #{body['in_reply_to']}")
     elif body.get("msg_id") is not None:
         parts.append(f"#{body['msg_id']}")
     return " ".join(filter(None, parts))
+
+
+class _OverLimit(Exception):
+    """The program's output exceeds a limit. The text completes "n1 printed ..."."""
 
 
 class Relay:
@@ -65,6 +78,8 @@ class Relay:
         self._hub: asyncio.StreamWriter | None = None
         self._sending: set[asyncio.Task[None]] = set()
         self._overflowed = 0
+        self._mistake = ""
+        """The limit that the program has exceeded, as the end of a sentence."""
         self._socket = socket.socket(type=socket.SOCK_DGRAM)
         self._socket.setblocking(False)
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _BUFFER_BYTES)
@@ -78,24 +93,53 @@ class Relay:
         peers = await asyncio.start_server(
             self._read_large, self._addresses[self._node], PEER_PORT, backlog=4096
         )
-        hub = await asyncio.start_server(self._serve_hub, "0.0.0.0", HUB_PORT, limit=LINE_MAX)
+        hub = await asyncio.start_server(self._serve_hub, "0.0.0.0", HUB_PORT, limit=REPORT_MAX)
         assert self._program.stdout is not None
         with closing(peers), closing(hub):
-            async for line in self._program.stdout:
-                self._route(line)
-                self._read_datagrams()  # a burst of output must not let the socket's buffer overflow
+            try:
+                await self._read_output(self._program.stdout)
+            except _OverLimit as error:
+                self._mistake = str(error)
+                self._report(id="", mistake=self._mistake)
+                while await self._program.stdout.read(1 << 20):
+                    pass  # the hub ends the run; the program must not look as if it had crashed
 
     # --- From the program
+
+    async def _read_output(self, output: asyncio.StreamReader) -> None:
+        while True:
+            try:
+                line = await output.readline()
+            except ValueError:
+                limit = f"{LINE_MAX >> 20} MiB"
+                raise _OverLimit(f"a line over the limit of {limit}: write one message per line") from None
+            if not line:
+                return
+            self._route(line)
+            self._read_datagrams()  # a burst of output must not let the socket's buffer overflow
+            if self._hub is not None and self._hub.transport.get_write_buffer_size() > _BUFFER_BYTES:
+                with suppress(OSError):
+                    await self._hub.drain()
 
     def _route(self, line: bytes) -> None:
         try:
             message = json.loads(line)
             to, body = str(message["dest"]), {**message["body"]}
-        except (ValueError, KeyError, TypeError):
-            _warn(f"ignored a line that is no message with dest and body; log to stderr: {line[:500]!r}")
+            says = excerpt(body)
+            if to not in self._addresses:
+                _check_nesting(body)
+        except RecursionError:
+            raise _OverLimit(f"a message that is nested over the limit of {NESTING_MAX} levels") from None
+        except (ValueError, KeyError, TypeError) as error:
+            if type(error) is ValueError:  # not one of its subclasses, which are syntax errors
+                raise _OverLimit("a number over the limit of 4,300 digits: send it as a string") from None
+            if line.strip():
+                _warn(f"ignored a line that is no message with dest and body; log to stderr: {line[:500]!r}")
             return
+        if to[:1] == "c" and to[1:].isdigit() and body.get("in_reply_to") is None:
+            _warn(f"{to} ignores a message without `in_reply_to`: {says}")
         id_ = next(self._ids)
-        self._report(id=id_, to=to, says=excerpt(body), body=None if to in self._addresses else body)
+        self._report(id=id_, to=to, says=says, body=None if to in self._addresses else body)
         if to not in self._addresses:
             return
         data = b"%s %s\n" % (id_.encode(), line.rstrip())
@@ -145,7 +189,10 @@ class Relay:
                 self._receive(data)
 
     def _receive(self, data: bytes) -> None:
-        if self._early is None:
+        assert self._program.stdin is not None
+        if self._program.stdin.transport.get_write_buffer_size() > LINE_MAX:
+            _warn(f"lost a message: the program has {LINE_MAX >> 20} MiB of input that it has not read")
+        elif self._early is None:
             self._deliver(data)
         else:
             self._early.append(data)
@@ -154,6 +201,8 @@ class Relay:
         with closing(writer), suppress(OSError, asyncio.CancelledError):
             async for line in reader:
                 self._hub = writer  # not before: the nemesis `descriptors` connects, too, and says nothing
+                if self._mistake:
+                    self._report(id="", mistake=self._mistake)
                 if line.strip():
                     self._deliver(line)
                     continue
@@ -169,8 +218,23 @@ class Relay:
             self._program.stdin.write(line)
 
 
+def _check_nesting(body: dict[str, Any]) -> None:
+    """Raise RecursionError if the body is nested too deeply."""
+    level: list[Any] = [body]
+    for _ in range(NESTING_MAX):
+        children = (one for value in level for one in (value.values() if isinstance(value, dict) else value))
+        if not (level := [one for one in children if isinstance(one, dict | list)]):
+            return
+    raise RecursionError
+
+
+_warnings = itertools.count(1)
+
+
 def _warn(text: str) -> None:
-    sys.stderr.write(f"[WARN] splitbrain: {text}\n")
+    if (count := next(_warnings)) <= _WARNINGS_MAX:
+        last = " (further warnings are not logged)" if count == _WARNINGS_MAX else ""
+        sys.stderr.write(f"[WARN] splitbrain: {text}{last}\n")
 
 
 async def _main(settings: dict[str, Any], command: list[str]) -> int:

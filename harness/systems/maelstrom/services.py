@@ -1,6 +1,7 @@
 """The services that Maelstrom's programs may ask. No fault touches them.
 
-The weaker stores use their freedom, so that a program which relies on more fails here.
+The weaker stores use their freedom, so that a program which relies on more fails here. As in Maelstrom's
+src/maelstrom/service.clj, a missing field of a request is null.
 """
 
 from __future__ import annotations
@@ -16,6 +17,8 @@ from typing import Any
 SERVICES = ("lin-kv", "seq-kv", "lww-kv", "lin-tso")
 
 _MISSING = object()
+_STALE_STATES_MAX = 31
+"""seq-kv keeps the newest state and this many older ones, as Maelstrom's does."""
 _Fields = dict[str, Any]
 
 
@@ -38,37 +41,40 @@ class Services:
 
     def __init__(self) -> None:
         self._stores = {"lin-kv": _Linearizable(), "seq-kv": _Sequential(), "lww-kv": _LastWriteWins()}
-        self._times = itertools.count(1)
+        self._times = itertools.count(0)
 
     def answer(self, service: str, node: str, body: _Fields) -> _Fields:
         """The body of the service's reply to the node."""
-        try:
-            reply = self._serve(service, node, body)
-        except KeyError as field:
-            reply = _error(Code.MALFORMED_REQUEST, f"the message has no {field}")
-        return {**reply, "in_reply_to": body.get("msg_id")}
+        return {**self._serve(service, node, body), "in_reply_to": body.get("msg_id")}
 
     def _serve(self, service: str, node: str, body: _Fields) -> _Fields:
-        kind = body["type"]
+        kind = body.get("type")
         if service == "lin-tso" and kind == "ts":
             return {"type": "ts_ok", "ts": next(self._times)}
         store = self._stores.get(service)
         if store is None or kind not in ("read", "write", "cas"):
             return _error(Code.NOT_SUPPORTED, f"{service} knows no {kind!r}")
-        key = json.dumps(body["key"], sort_keys=True)
-        value = store.find(key, store.state(node, changes=False))
-        if kind == "cas" and value == body["from"] == body["to"]:
-            return {"type": "cas_ok"}  # it only reads, so it is no barrier
-        if kind != "read":
-            value = store.find(key, store.state(node, changes=True))
-        if value is _MISSING and kind != "write" and not (kind == "cas" and body.get("create_if_not_exists")):
-            return _error(Code.KEY_DOES_NOT_EXIST, f"there is no key {key}")
-        if kind == "read":
-            return {"type": "read_ok", "value": value}
-        if kind == "cas" and value is not _MISSING and value != body["from"]:
-            return _error(Code.PRECONDITION_FAILED, f"{key} is {value!r}, not {body['from']!r}")
-        store.write(key, body["to" if kind == "cas" else "value"], node)
-        return {"type": f"{kind}_ok"}
+        return store.serve(node, _canonical(body.get("key")), body)
+
+
+def _apply(body: _Fields, value: Any) -> tuple[_Fields, Any]:
+    """Return the reply to a request whose key has `value`, and the value to write, or _MISSING for none."""
+    kind = body["type"]
+    if kind == "write":
+        return {"type": "write_ok"}, body.get("value")
+    if value is _MISSING:
+        if kind == "read" or not body.get("create_if_not_exists"):
+            return _error(Code.KEY_DOES_NOT_EXIST, "key does not exist"), _MISSING
+    elif kind == "read":
+        return {"type": "read_ok", "value": value}, _MISSING
+    elif (current := _canonical(value)) != (expected := _canonical(body.get("from"))):
+        return _error(Code.PRECONDITION_FAILED, f"current value {current} is not {expected}"), _MISSING
+    return {"type": "cas_ok"}, body.get("to")
+
+
+def _canonical(value: Any) -> str:
+    """Return a text that is equal for equal values. Unlike in Python, `true` is not 1."""
+    return json.dumps(value, sort_keys=True)
 
 
 def _error(code: Code, text: str) -> _Fields:
@@ -82,30 +88,44 @@ class _Linearizable:
         self._random = Random(0)
         self._writes = 0
         self._versions: defaultdict[str, list[tuple[int, Any]]] = defaultdict(list)
-        self._seen: defaultdict[str, int] = defaultdict(int)
 
-    def state(self, node: str, *, changes: bool) -> int:
-        """The state that the node's request meets."""
-        return self._writes
+    def serve(self, node: str, key: str, body: _Fields) -> _Fields:
+        """Execute a read, write or cas, and return the reply."""
+        return self._execute(key, body, self._writes)
 
-    def find(self, key: str, state: int) -> Any:
+    def _execute(self, key: str, body: _Fields, state: int) -> _Fields:
+        reply, written = _apply(body, self._find(key, state))
+        if written is not _MISSING:
+            self._writes += 1
+            self._versions[key].append((self._writes, written))
+        return reply
+
+    def _find(self, key: str, state: int) -> Any:
         versions = self._versions[key]
         place = bisect_right(versions, state, key=lambda one: one[0])
         return versions[place - 1][1] if place else _MISSING
 
-    def write(self, key: str, value: Any, node: str) -> None:
-        self._writes += 1
-        self._versions[key].append((self._writes, value))
-        self._seen[node] = self._writes
-
 
 class _Sequential(_Linearizable):
-    """A read meets any state that is no older than the last state that its node met."""
+    """A request meets any state that is no older than the last state that its node met.
 
-    def state(self, node: str, *, changes: bool) -> int:
-        oldest = self._writes if changes else self._seen[node]
+    Only a request that would change that state moves on to the newest one. A failed cas and a write of the
+    same value are therefore no barriers.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._seen: defaultdict[str, int] = defaultdict(int)
+
+    def serve(self, node: str, key: str, body: _Fields) -> _Fields:
+        oldest = max(self._seen[node], self._writes - _STALE_STATES_MAX)
         self._seen[node] = self._random.randint(oldest, self._writes)
-        return self._seen[node]
+        value = self._find(key, self._seen[node])
+        reply, written = _apply(body, value)
+        if written is not _MISSING and (value is _MISSING or _canonical(written) != _canonical(value)):
+            reply = self._execute(key, body, self._writes)
+            self._seen[node] = self._writes
+        return reply
 
 
 class _LastWriteWins(_Linearizable):
@@ -113,7 +133,7 @@ class _LastWriteWins(_Linearizable):
 
     _replica = 0
 
-    def state(self, node: str, *, changes: bool) -> int:
+    def serve(self, node: str, key: str, body: _Fields) -> _Fields:
         if self._random.random() < 0.25:
             self._replica = self._writes
-        return self._random.choice((self._replica, self._writes))
+        return self._execute(key, body, self._random.choice((self._replica, self._writes)))
