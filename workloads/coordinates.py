@@ -43,9 +43,15 @@ class CoordinatesWorkload(Workload):
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         if test.options.wan_latency < LATENCY_MIN:
             raise SetupError(f"coordinates: --wan-latency must be {LATENCY_MIN:g} ms at least")
-        distances = test.options.distances().items()
-        away = {other: 2 * shape.latency_ms / 1000 for (one, other), shape in distances if one == node}
-        return CoordinatesClient(await test.kv(cluster, node, "distances"), node, away)
+        # Only servers have coordinates between datacenters. A client agent is asked about one of its servers.
+        servers = {server for one in test.options.apart() for server in one.nodes[: one.servers]}
+        origin = node if node in servers else test.options.home(node).nodes[0]
+        away = {
+            other: 2 * shape.latency_ms / 1000
+            for (one, other), shape in test.options.distances().items()
+            if one == origin and other in servers
+        }
+        return CoordinatesClient(await test.kv(cluster, node, "distances"), origin, away)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         return Coordinates(MEDIAN, settle=SETTLED), Stats(), Performance()

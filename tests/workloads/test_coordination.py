@@ -42,6 +42,12 @@ def test_proconsul_keeps_its_word(workload: str, time_limit: float) -> None:
     assert outcome.results.outcome == "valid", outcome.results.summary
 
 
+def test_client_agents_need_no_coordinates_between_datacenters() -> None:
+    plan = {"datacenters": 2, "servers": 1, "wan_latency": 20.0, "rate": 2.0}
+    outcome = run("coordinates", 41.0, 4, nemesis="none", **plan)
+    assert outcome.results.outcome == "valid", outcome.results.summary
+
+
 def test_a_session_that_ends_too_early_makes_two_leaders(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sessions, "TTL_FACTOR", 0.2)
     monkeypatch.setattr(sessions, "LOCK_DELAY_NS_MAX", 0)  # which alone would save the day
