@@ -19,7 +19,7 @@ from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any, cast
 
-from splitbrain.impl import addresses
+from splitbrain.impl import address_templates, addresses
 from splitbrain.impl.acl.config import AclConfig, DownPolicy, Secrets
 from splitbrain.impl.config import (
     LOG_LEVELS,
@@ -137,8 +137,8 @@ def _flag_value(flag: str, kind: Kind, text: str) -> Any:
                 raise UsageError(f"flag -{flag}: {text!r} is neither true nor false")
             return text.lower() in ("true", "t", "1")
         case Kind.NUMBER:
-            if not re.fullmatch(r"-?\d+", text):
-                raise UsageError(f"flag -{flag}: {text!r} is not a whole number")
+            if not re.fullmatch(r"-?\d{1,18}", text):
+                raise UsageError(f"flag -{flag}: {text[:60]!r} is not a whole number of up to 18 digits")
             return int(text)
         case Kind.DURATION:
             try:
@@ -161,10 +161,11 @@ def _flag_value(flag: str, kind: Kind, text: str) -> Any:
 class _Reader:
     """Settings by their keys, which files and flags have checked already."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, warnings: list[str] | None = None) -> None:
         self._settings = settings
         self.asked: set[str] = set()
         """The keys that have an effect: all others say so in the table (`tests/test_command_line.py`)."""
+        self.warnings: list[str] = [] if warnings is None else warnings
 
     def take(self, key: str, default: Any) -> Any:
         self.asked.add(key)
@@ -224,22 +225,43 @@ class _Reader:
         return found[0]
 
     def own_addresses(self, key: str, default: tuple[str, ...]) -> tuple[str, ...]:
-        """Addresses of this machine to listen on: with spaces between them, or by a template."""
+        """Addresses of this machine to listen on: with spaces between them, or by a template.
+
+        As in Consul, no address at all means the default, except for `bind_addr` and `client_addr`.
+        """
         text = self.take(key, None)
+        if text is None:
+            return default
         try:
-            return default if text is None else addresses.own(text)
+            found = addresses.own(text)
         except ValueError as error:
             raise BrokenConfig(f"{key}: {error}") from None
+        if found:
+            return found
+        why = f"{text} is no address on this machine" if text.strip() else "it is empty"
+        if key == "bind_addr":
+            raise BrokenConfig(f"{key}: {why}")
+        if key == "client_addr":
+            self.warnings.append(f"{key}: {why}: HTTP and DNS do not listen there")
+            return ()
+        if text.strip():
+            self.warnings.append(f"{key}: {why}: using {' '.join(default) or 'none'}")
+        return default
 
     def others(self, key: str, default_port: int) -> tuple[str, ...]:
         """Addresses of other agents, as they are written, with templates expanded."""
+        values: list[str] = []
         try:
-            values = tuple(map(addresses.expanded, self.texts(key)))
+            for text in filter(None, self.texts(key)):
+                expanded = address_templates.expand(text)
+                if not expanded.strip():
+                    self.warnings.append(f"{key}: {text!r} is no address on this machine")
+                values += [text] if expanded == text else expanded.split()
             for text in values:
                 parse_address(text, default_port)
         except ValueError as error:
             raise BrokenConfig(f"{key}: {error}") from None
-        return values
+        return tuple(values)
 
 
 def _duration(key: str, text: str, least_ns: int = 0) -> int:
@@ -272,9 +294,11 @@ def agent_config(settings: Settings, *, dev: bool = False) -> AgentConfig:
     return config
 
 
-def _agent_config(settings: Settings, *, dev: bool) -> tuple[AgentConfig, set[str]]:
+def _agent_config(
+    settings: Settings, *, dev: bool, warnings: list[str] | None = None
+) -> tuple[AgentConfig, set[str]]:
     """The configuration, and the keys that it depends on."""
-    read = _Reader(settings)
+    read = _Reader(settings, warnings)
     server = read.switch("server", dev)
     bootstrap = read.switch("bootstrap", dev and server)
     expect = read.count("bootstrap_expect", 1 if bootstrap else 0, 0)
@@ -286,7 +310,7 @@ def _agent_config(settings: Settings, *, dev: bool) -> tuple[AgentConfig, set[st
         raise BrokenConfig(f"advertise_addr: other agents cannot reach {advertise}")
     clients = read.own_addresses("client_addr", ("127.0.0.1",))
     lan_port = read.port("ports.serf_lan", 8301)
-    node_name = read.text("node_name", socket.gethostname())
+    node_name = read.text("node_name") or socket.gethostname()
     datacenter = _datacenter(read)
     acl = _acl(read)
     wan_port = read.port("ports.serf_wan", 8302)
@@ -388,7 +412,7 @@ def _agent_config(settings: Settings, *, dev: bool) -> tuple[AgentConfig, set[st
         disable_coordinates=read.switch("disable_coordinates"),
         leave_on_terminate=read.switch("leave_on_terminate", not server),
         leave_on_interrupt=not read.switch("skip_leave_on_interrupt", server),
-        log_level=_one_of(read, "log_level", "info", LOG_LEVELS),
+        log_level=_log_level(read),
         log=_log(read),
         pid_file=read.text("pid_file"),
         dev=dev,
@@ -405,10 +429,16 @@ def _agent_config(settings: Settings, *, dev: bool) -> tuple[AgentConfig, set[st
 
 
 def _one_of(read: _Reader, key: str, default: str, known: Iterable[str]) -> str:
-    text = read.text(key, default).lower()
+    text = read.text(key).lower() or default
     if text not in known:
         raise BrokenConfig(f"{key}: {text!r} is none of {', '.join(known)}")
     return text
+
+
+def _log_level(read: _Reader) -> str:
+    if read.text("log_level").lower() == "warning":
+        return "warn"
+    return _one_of(read, "log_level", "info", LOG_LEVELS)
 
 
 def _advertised(bind: str) -> str:
@@ -511,7 +541,7 @@ def _http(read: _Reader, clients: tuple[str, ...]) -> HttpConfig:
 
 def _id(read: _Reader, key: str) -> int:
     text = read.text(key)
-    if not re.fullmatch(r"\d*", text):
+    if not re.fullmatch(r"\d{0,10}", text):
         raise BrokenConfig(f"{key}: {text!r} is not the number of one")
     return int(text) if text else -1
 
@@ -590,13 +620,14 @@ def load(
         for read_there in read(path, line.form, warnings):
             settings = merge(settings, read_there)
     local = environment.get("CONSUL_LOCAL_CONFIG", "")
-    settings = merge(settings, parse(local.encode(), "CONSUL_LOCAL_CONFIG", "json", warnings))
+    settings = merge(settings, parse(os.fsencode(local), "CONSUL_LOCAL_CONFIG", "json", warnings))
     settings = merge(
         settings, {key: value for key, value in line.settings.items() if not isinstance(value, list)}
     )
     for number, piece in enumerate(line.pieces, 1):
-        settings = merge(settings, parse(piece.encode(), f"-hcl, number {number}", "hcl", warnings))
-    return agent_config(settings, dev=line.dev), [*warnings, *without_effect(settings)]
+        settings = merge(settings, parse(os.fsencode(piece), f"-hcl, number {number}", "hcl", warnings))
+    config, _ = _agent_config(settings, dev=line.dev, warnings=warnings)
+    return config, [*warnings, *without_effect(settings)]
 
 
 async def with_node_id(config: AgentConfig, ports: Ports) -> AgentConfig:

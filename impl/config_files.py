@@ -8,6 +8,8 @@ come out under their present names.
 
 from __future__ import annotations
 
+import codecs
+import math
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -22,10 +24,19 @@ from splitbrain.impl.durations import parse_duration
 Settings = dict[str, Any]
 
 FORMATS = ("json", "hcl")
+FILE_BYTES_MAX = 16 << 20
+_MESSAGE_LENGTH_MAX = 1000
+_PROBLEMS_MAX = 20
 
 
 class BrokenConfig(Exception):
     """A configuration is wrong: the message names the file, and the line or the key."""
+
+    def __init__(self, message: str) -> None:
+        """Keep the message to one short line, whatever the keys and values that it quotes."""
+        if len(message) > _MESSAGE_LENGTH_MAX:
+            message = f"{message[: _MESSAGE_LENGTH_MAX - 200]} ... {message[-195:]}"
+        super().__init__("".join(one if one.isprintable() else ascii(one)[1:-1] for one in message))
 
 
 def read(path: Path, form: str, warnings: list[str]) -> Iterator[Settings]:
@@ -34,7 +45,8 @@ def read(path: Path, form: str, warnings: list[str]) -> Iterator[Settings]:
     `form`: of all, if given. Raises BrokenConfig.
     """
     try:
-        data = path.read_bytes()
+        with path.open("rb") as file:
+            data = file.read(FILE_BYTES_MAX + 1)
     except IsADirectoryError:
         for one in sorted(path.iterdir()):
             if one.is_dir():
@@ -49,26 +61,48 @@ def read(path: Path, form: str, warnings: list[str]) -> Iterator[Settings]:
     form = form or path.suffix[1:]
     if form not in FORMATS:
         raise BrokenConfig(f"{path}: a configuration ends in .json or .hcl, or has a -config-format")
+    if len(data) > FILE_BYTES_MAX:
+        raise BrokenConfig(f"{path}: it is larger than the limit of {FILE_BYTES_MAX >> 20} MiB: split it")
     yield parse(data, str(path), form, warnings)
 
 
 def parse(data: bytes, source: str, form: str, warnings: list[str]) -> Settings:
     """The settings of a text. Raises BrokenConfig."""
-    if not data.strip():
+    text = _decode(data, source)
+    if not text.strip():
         return {}
-    return checked(_objects(data, source, form), source, warnings)
+    objects = _objects(text, source, form)
+    _check_numbers(objects, source)
+    return checked(objects, source, warnings)
 
 
-def _objects(data: bytes, source: str, form: str) -> dict[str, Any]:
+def _decode(data: bytes, source: str) -> str:
+    """Decode UTF-8 or UTF-16, with or without a byte-order mark."""
+    encoding = "utf-8-sig"
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        encoding = "utf-16"
+    elif b"\0" in data[:2]:  # a configuration starts with an ASCII character
+        encoding = "utf-16-le" if data[0] else "utf-16-be"
+    try:
+        return data.decode(encoding).replace("\r\n", "\n").replace("\r", "\n")
+    except UnicodeDecodeError as error:
+        line = data.count(b"\n", 0, error.start) + 1
+        raise BrokenConfig(
+            f"{source}, line {line}: the text is not UTF-8 or UTF-16: save it as UTF-8"
+        ) from error
+
+
+def _objects(text: str, source: str, form: str) -> dict[str, Any]:
     if form == "hcl":
         try:
-            return hcl.parse(data.decode())
+            return hcl.parse(text)
         except hcl.HclError as error:
             raise BrokenConfig(f"{source}, line {error.line}: {error.why}") from error
-        except UnicodeDecodeError as error:
-            raise BrokenConfig(f"{source}: {error}") from error
+    data = text.encode()
     try:
         value = msgspec.json.decode(data)
+    except RecursionError:
+        raise BrokenConfig(f"{source}: {hcl.TOO_DEEP}") from None
     except msgspec.DecodeError as error:
         found = re.search(r"byte (\d+)", str(error))
         offset = int(found.group(1)) if found else len(data)
@@ -76,7 +110,22 @@ def _objects(data: bytes, source: str, form: str) -> dict[str, Any]:
         raise BrokenConfig(f"{source}, line {line}: {error}") from error
     if not isinstance(value, dict):
         raise BrokenConfig(f"{source}: a configuration is a JSON object")
+    if hcl.is_too_deep(value):
+        raise BrokenConfig(f"{source}: {hcl.TOO_DEEP}")
     return value
+
+
+def _check_numbers(objects: dict[str, Any], source: str) -> None:
+    """Raise BrokenConfig for a number that Consul's 64 bits cannot hold."""
+    left: list[tuple[str, Any]] = list(objects.items())
+    while left:
+        name, value = left.pop()
+        if isinstance(value, dict):
+            left += value.items()
+        elif isinstance(value, list):
+            left += [(name, one) for one in value]
+        elif (isinstance(value, int) and not -(2**63) <= value < 2**63) or value in (math.inf, -math.inf):
+            raise BrokenConfig(f"{source}: {name}: the number does not fit into 64 bits")
 
 
 def checked(given: dict[str, Any], source: str, warnings: list[str]) -> Settings:
@@ -112,10 +161,10 @@ def _flat(given: dict[str, Any], prefix: str, wrong: list[str]) -> Iterator[tupl
         if path not in KEYS and path not in SECTIONS:
             path = path.lower()
         key = KEYS.get(path)
-        if value is None:
+        if value is None or len(wrong) >= _PROBLEMS_MAX:
             continue
         if key is None and path not in SECTIONS:
-            wrong.append(unknown(prefix + name))
+            wrong.append(unknown((prefix + name)[:100]))
         elif key is None:
             inner = _single(value)
             if isinstance(inner, dict):
@@ -138,7 +187,7 @@ def _value(key: Key, value: Any) -> Any:
         return hcl.plain(list(value) if isinstance(value, list) else [value])
     if key.kind in (Kind.OBJECT, Kind.NAMED):
         return hcl.plain(_single(value))
-    if key.kind is Kind.NUMBER and isinstance(value, float) and value.is_integer():
+    if key.kind is Kind.NUMBER and isinstance(value, float) and value.is_integer() and abs(value) < 2**63:
         return int(value)  # as Go takes it
     return value
 

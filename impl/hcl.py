@@ -26,6 +26,7 @@ from typing import Any, NamedTuple, NoReturn
 
 DEPTH_MAX = 64
 """Of objects and lists within each other."""
+TOO_DEEP = f"there is something more than {DEPTH_MAX} deep in it"
 
 
 class HclError(ValueError):
@@ -57,6 +58,17 @@ def plain(value: Any) -> Any:
         values = [plain(one) for one in value]
         return values[0] if isinstance(value, Blocks) and len(values) == 1 else values
     return value
+
+
+def is_too_deep(value: Any) -> bool:
+    """Whether objects and lists are nested more than DEPTH_MAX deep in a parsed document."""
+    level = [value]
+    for _ in range(DEPTH_MAX + 1):
+        inner = (one for outer in level for one in (outer.values() if isinstance(outer, dict) else outer))
+        blocks = (part for one in inner for part in (one if isinstance(one, Blocks) else [one]))
+        if not (level := [one for one in blocks if isinstance(one, dict | list)]):
+            return False
+    return True
 
 
 def _put(into: dict[str, Any], key: str, value: Any) -> None:
@@ -159,6 +171,8 @@ class _Scanner:
         if found["fraction"] or found["exponent"]:
             return _Token("FLOAT", text, found.start(), float(text))
         digits = text.removeprefix("-")
+        if len(digits) > 64:
+            raise self.error(found.start(), f"a number of {len(digits)} digits does not fit into 64 bits")
         base = 16 if digits[:2] in ("0x", "0X") else 8 if digits[:1] == "0" else 10
         try:
             value = int(text, base)
@@ -261,7 +275,9 @@ class _Parser:
             start = self._token.start
             keys = self._keys()
             if self._token.kind == "LBRACE":
+                self._depth += len(keys) - 1  # each label is an object of its own
                 value: Any = Blocks([self._object()])
+                self._depth -= len(keys) - 1
             else:
                 self._advance()
                 value = self._value()
@@ -332,7 +348,7 @@ class _Parser:
     def _descend(self) -> None:
         self._depth += 1
         if self._depth > DEPTH_MAX:
-            raise self._error(f"there is something more than {DEPTH_MAX} deep in it")
+            raise self._error(TOO_DEEP)
         self._advance()
 
     def _ascend(self) -> None:
@@ -345,12 +361,24 @@ class _Parser:
 
 def _parse_json(text: str) -> dict[str, Any]:
     try:
-        document: dict[str, Any] = json.loads(text, object_pairs_hook=_joined, parse_constant=_refuse)
+        document: dict[str, Any] = json.loads(
+            text, object_pairs_hook=_joined, parse_constant=_refuse, parse_int=_integer
+        )
     except json.JSONDecodeError as error:
         raise HclError(error.lineno, error.colno, error.msg) from None
-    except (ValueError, RecursionError) as error:
+    except RecursionError:
+        raise HclError(1, 1, TOO_DEEP) from None
+    except ValueError as error:
         raise HclError(1, 1, str(error)) from None
+    if is_too_deep(document):
+        raise HclError(1, 1, TOO_DEEP)
     return document
+
+
+def _integer(digits: str) -> int:
+    if len(digits) > 64:
+        raise ValueError(f"a number of {len(digits)} digits does not fit into 64 bits")
+    return int(digits)
 
 
 def _refuse(constant: str) -> NoReturn:

@@ -1,0 +1,87 @@
+"""The IP addresses of this machine's network interfaces, read from Linux by rtnetlink(7)."""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+import struct
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+Address = ipaddress.IPv4Interface | ipaddress.IPv6Interface
+
+UP, BROADCAST, LOOPBACK, POINT_TO_POINT, MULTICAST = 0x1, 0x2, 0x8, 0x10, 0x1000
+"""Flags of an interface, from netdevice(7)."""
+
+_HEADER = struct.Struct("IHHII")
+_RTM_GETLINK, _RTM_GETADDR = 18, 22
+_DUMP_REQUEST = 0x301
+_ERROR, _DONE = 2, 3
+_IFA_ADDRESS, _IFA_LOCAL = 1, 2
+
+
+class Interface(NamedTuple):
+    """One address of an interface."""
+
+    name: str
+    address: Address
+    """With the length of its prefix."""
+    flags: int
+    is_default: bool
+    """Whether the default route leaves through the interface."""
+
+
+def read() -> list[Interface]:
+    """Return all addresses, by interface. Raises OSError.
+
+    Link-local IPv6 addresses are left out, because they cannot be bound without a zone.
+    """
+    names = dict(socket.if_nameindex())
+    flags = dict(struct.unpack_from("4xiI", link) for link in _dump(_RTM_GETLINK))
+    default = _default_interface()
+    found = []
+    for message in _dump(_RTM_GETADDR):
+        family, prefix, index = struct.unpack_from("BBxxI", message)
+        if family not in (socket.AF_INET, socket.AF_INET6) or index not in names:
+            continue
+        attributes = dict(_attributes(message[8:]))
+        # On a point-to-point link, IFA_ADDRESS is the peer's address.
+        ip = ipaddress.ip_address(attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS])
+        if not (ip.version == 6 and ip.is_link_local):
+            address = ipaddress.ip_interface(f"{ip}/{prefix}")
+            found.append(
+                (index, Interface(names[index], address, flags.get(index, 0), names[index] == default))
+            )
+    return [interface for _, interface in sorted(found, key=lambda one: one[0])]
+
+
+def _default_interface() -> str | None:
+    with suppress(OSError):
+        for name, destination, *others in map(str.split, Path("/proc/net/route").read_text().splitlines()):
+            if destination == others[5] == "00000000":  # others[5] is the mask
+                return name
+    return None
+
+
+def _dump(request: int) -> Iterator[bytes]:
+    """Yield the payload of each message of the kernel's response."""
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as netlink:
+        netlink.send(_HEADER.pack(_HEADER.size + 16, request, _DUMP_REQUEST, 1, 0) + bytes(16))
+        while data := netlink.recv(1 << 16):
+            while data:
+                length, kind, *_ = _HEADER.unpack_from(data)
+                if kind == _DONE:
+                    return
+                if kind == _ERROR:
+                    raise OSError("the kernel does not list its interfaces")
+                yield data[_HEADER.size : length]
+                data = data[(length + 3) & ~3 :]
+
+
+def _attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
+    while data:
+        length, kind = struct.unpack_from("HH", data)
+        yield kind, data[4:length]
+        data = data[(length + 3) & ~3 :]
