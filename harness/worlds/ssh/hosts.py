@@ -31,6 +31,10 @@ _SSH_OR_SECTION = re.compile(
     r"^[ \t]*+(?:\[|(?:host|match|include)(?:[ \t]*+=[ \t]*+|[ \t]++)(?![^\s=]*+=)[^\s#;])",
     re.IGNORECASE | re.MULTILINE,
 )
+_BASTION = r"(?:bastion|jump(?:[_-]?(?:host|box|server))?)s?"
+_BASTION_GROUP = re.compile(rf"{_BASTION}(?:[_-]?(?:host|server|node)s?)?", re.IGNORECASE)
+_BASTION_NAME = re.compile(rf"(?:^|[_-]){_BASTION}(?:$|[\d_.-])", re.IGNORECASE)
+"""Kubespray and others mark a bastion only by its name, and generate the route through it later."""
 
 
 @dataclass(frozen=True)
@@ -109,6 +113,9 @@ class _Reader:
         inventory = InventoryHosts(path, text, self._notes)
         groups = inventory.labels()
         names = self._select(groups, selection)
+        for name in groups:
+            if any(map(_BASTION_GROUP.fullmatch, groups[name])):
+                self._resolver.bastions.add((name, None))
         self._find_bastions(groups.keys() - set(names), inventory.candidate)
         return self._resolve([one for one in map(inventory.candidate, names) if one is not None], selection)
 
@@ -117,6 +124,7 @@ class _Reader:
         directives = ssh_config.parse(path, text)
         declared = ssh_config.declared_names(directives, self._notes)
         patterns = [line.words for line in directives if line.keyword == "host" and line.words != ["*"]]
+        patterns += [["*"] for line in directives if line.keyword == "match"]
         for name in selection:  # a name that the file has only as a pattern
             if not set(name) & set("*?!") and any(ssh_config.has_match(name, one) for one in patterns):
                 declared.setdefault(name, [])
@@ -174,6 +182,9 @@ class _Reader:
             host = replace(host, address=candidate.overrides.get("address"))
             resolved.append((candidate, replace(host, python=candidate.overrides.get("python", host.python))))
         bastions = {(name.lower(), port) for name, port in self._resolver.bastions}
+        for _, host in resolved:
+            if _BASTION_NAME.search(host.name) and not (host.jump or host.command):  # not db-via-bastion
+                bastions.add((host.name.lower(), None))
         # A bastion's other names have its address.
         bastions |= {
             (host.hostname, host.port) for _, host in resolved if (host.name.lower(), None) in bastions
@@ -187,7 +198,7 @@ class _Reader:
                 self._notes.append(f"{host.name} is a bastion, and a node only because --hosts names it")
                 hosts.append(host)
             else:
-                self._notes.append(f"{host.name} is not a node: it is a bastion for other hosts")
+                self._notes.append(f"{host.name} is not a node: it is a bastion")
         return hosts
 
 

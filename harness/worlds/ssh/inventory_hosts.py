@@ -73,7 +73,7 @@ class InventoryHosts:
             self._notes.append(f"{quote(name)} is not a node: its ansible_connection is {quote(connection)}")
             return None
         settings = dict(_read_settings(variables, entry, *_VARIABLES, "jump", "known_hosts"))
-        overrides = {key: settings[key] for key in ("address", "python") if key in settings}
+        overrides = {key: value for key, value in settings.items() if key in ("address", "python")}
         if overrides.get("python", "").startswith("auto"):  # Ansible's interpreter discovery
             del overrides["python"]
         elif "python" in overrides:

@@ -158,6 +158,11 @@ YAML = "all:\n  hosts:\n    db1:\n"
             "db1 me@db1:22",
         ),
         ("db1 jump=gate\ngate", "db1 me@db1:22"),
+        (
+            "[bastion]\n192.0.2.9\n[behind_bastion]\ndb1\nprod-jumphost2\njumper",
+            "db1 me@db1:22; jumper me@jumper:22",
+        ),
+        ("Host bastion\nHost db-via-bastion\n ProxyJump gate", "db-via-bastion me@db-via-bastion:22"),
         # SSH configurations.
         ("Host db1 first\n HostName a\nHost db2 second\n HostName b", "db1 me@a:22; db2 me@b:22"),
         ("Host db1 db2\n HostName %h.example", "db1 me@db1.example:22; db2 me@db2.example:22"),
@@ -255,7 +260,7 @@ def test_every_host_that_is_left_out_has_a_note(tmp_path) -> None:
         f"{tmp_path}/i: ignored variables: 'role'",
         f"{tmp_path}/ansible.cfg is not read: repeat its remote_user in the inventory",
         "'localhost' is not a node: its ansible_connection is 'local'",
-        "gate is not a node: it is a bastion for other hosts",
+        "gate is not a node: it is a bastion",
     )
 
 
@@ -289,7 +294,7 @@ def test_the_command_prints_hosts_and_notes_apart(tmp_path, capsys) -> None:
     assert options.run(options) == 0
     assert capsys.readouterr() == (
         "db1 u@db1:22\n",
-        "splitbrain hosts: gate is not a node: it is a bastion for other hosts\n",
+        "splitbrain hosts: gate is not a node: it is a bastion\n",
     )
     options.hosts = "hosts.ini"
     assert options.run(options) == 65
