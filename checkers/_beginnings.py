@@ -116,7 +116,10 @@ def _failed(history: History) -> dict[tuple[int, Any], int]:
     found: dict[tuple[int, Any], int] = {}
     for key, begun in zip(operations.key[rows].tolist(), operations.invoke[rows].tolist(), strict=True):
         op = history.ops[begun]
-        found.setdefault((key, hashable(op.value[1] if op.f == "cas" else op.value)), begun)
+        if op.f == "write":
+            found.setdefault((key, hashable(op.value)), begun)
+        elif isinstance(op.value, list | tuple) and len(op.value) == 2:
+            found.setdefault((key, hashable(op.value[1])), begun)
     return found
 
 

@@ -3,7 +3,7 @@
     splitbrain test [--nemesis=partition] [--system=...] [any option of pytest's]
     splitbrain night [--budget=TIME] [--resume] [--list] [PLAN] [any option of a run]
     splitbrain check [--model=MODEL] [--initial=VALUE] [--failed-cas=dropped|observed] [--keyed]
-                     RUN|STORE|FILE|REPORT...
+                     [--field=FIELD=NAME] [--limit=NAME=VALUE] RUN|STORE|FILE|REPORT...
     splitbrain sweep --seeds=A:B [--workload=a,b] [--nemesis=swarm] [...]
     splitbrain replay [--world=sim|netns] SCENARIO
     splitbrain shrink SCENARIO|SEED [...]
@@ -28,17 +28,14 @@ import argparse
 import shutil
 import signal
 import sys
-import tempfile
 import traceback
 from collections.abc import Sequence
 from difflib import get_close_matches
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn
 
-if TYPE_CHECKING:
-    from splitbrain.harness.store import Outcome, Results
-    from splitbrain.harness.test import Checker
+from splitbrain.harness.terminal import printable
 
 USAGE_ERROR = 64
 BROKEN_INPUT = 65
@@ -73,11 +70,11 @@ def _complain(line: str) -> None:
 class _Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         self.print_usage(sys.stderr)
-        self.exit(USAGE_ERROR, f"{self.prog}: {message}\n")
+        self.exit(USAGE_ERROR, f"{self.prog}: {printable(message)}\n")
 
 
 def _parser() -> argparse.ArgumentParser:
-    from splitbrain.harness import command_line
+    from splitbrain.harness import check_command, command_line
 
     parser = _Parser(
         prog="splitbrain",
@@ -97,44 +94,7 @@ def _parser() -> argparse.ArgumentParser:
 
     night.add(commands)
 
-    check = commands.add_parser(
-        "check", help="check stored runs or external histories; print one verdict per line"
-    )
-    check.add_argument(
-        "--model",
-        help="the model or checker to use: a name from docs/checkers.md, or your own as module:Class "
-        "(default: the run's own checkers; cas-register for a history file)",
-    )
-    check.add_argument(
-        "--elle-command",
-        metavar="COMMAND",
-        help="check transactions with this elle-cli-compatible command instead of elle-py: 'java -jar "
-        "elle-cli.jar'",
-    )
-    check.add_argument(
-        "--failed-cas",
-        choices=("dropped", "observed"),
-        default="dropped",
-        help="the meaning of a failed compare-and-set: no information (dropped), or that the register had "
-        "a different value (observed)",
-    )
-    check.add_argument(
-        "--keyed", action="store_true", help="values are [key value] tuples of jepsen.independent"
-    )
-    check.add_argument(
-        "--initial",
-        metavar="VALUE",
-        help="the objects' initial value, in EDN or JSON; for registers, a map gives one per key (default: "
-        "empty; inferred for registers in external histories)",
-    )
-    check.add_argument(
-        "paths",
-        nargs="+",
-        type=Path,
-        metavar="RUN|STORE|FILE",
-        help="a run's folder or report, a store, or a history",
-    )
-    check.set_defaults(run=_check)
+    check_command.add_check(commands)
 
     from splitbrain.harness import survey
     from splitbrain.harness.index import command_line as index
@@ -147,16 +107,7 @@ def _parser() -> argparse.ArgumentParser:
     bugs.add_argument("system", nargs="?", default="proconsul", metavar="SYSTEM", help="(default: proconsul)")
     bugs.set_defaults(run=_bugs)
 
-    export = commands.add_parser("export", help="write a history as Jepsen's EDN or elle-cli's JSON")
-    export.add_argument("path", type=Path, metavar="RUN|FILE", help="a run's folder, or a history")
-    export.add_argument(
-        "target",
-        type=Path,
-        metavar="HISTORY.edn|HISTORY.json",
-        help="the output file; its extension selects the format",
-    )
-    export.set_defaults(run=_export)
-
+    check_command.add_export(commands)
     index.add(commands)
     survey.add(commands)
     hosts_command.add(commands)
@@ -211,188 +162,6 @@ def _bugs(options: argparse.Namespace) -> int:
         _say(f"{name}\n    {sentence}")
     if not found:
         _say(f"{options.system} has no known bugs to inject.")
-    return 0
-
-
-# --- splitbrain check ----------------------------------------------------------------------------------
-
-
-def _check(options: argparse.Namespace) -> int:
-    from splitbrain.checkers import catalogue
-    from splitbrain.checkers.linearizability.models import UnknownModel
-    from splitbrain.harness import registry
-    from splitbrain.harness.history import BrokenHistory
-    from splitbrain.harness.judge import weightiest
-    from splitbrain.harness.progress import kernels_told
-    from splitbrain.harness.report.carried import NothingCarried
-    from splitbrain.harness.store import EXIT_CODES, StoreError
-    from splitbrain.nemesis import NemesisError
-
-    if options.model is not None or options.initial is not None:
-        sys.path.insert(0, str(Path.cwd()))  # where one's own model is likely to be
-        try:
-            _checker(options)
-        except UnknownModel as error:
-            return _wrong(f"{error}; or {', '.join(catalogue.NAMES)}")
-        except ValueError as error:
-            return _wrong(f"--model={options.model}: {error}" if options.initial is None else str(error))
-    outcomes: list[Outcome] = []
-    broken = False
-    for path in options.paths:
-        if not path.exists():
-            return _wrong(f"{path}: there is no such file or folder")
-        histories = _histories(path)
-        if not histories:
-            broken = True
-            _complain(f"{path}: broken: no history.jsonl in it")
-        for history in histories:
-            try:
-                with kernels_told("splitbrain check:", sys.stderr):
-                    results = _judge(history, options)
-            except (
-                BrokenHistory,
-                StoreError,
-                NothingCarried,
-                registry.UnknownName,
-                NemesisError,
-                OSError,
-            ) as error:
-                broken = True
-                _complain(f"{history}: broken: {error}")
-                continue
-            outcomes.append(results.outcome)
-            _say(f"{history}: {results.outcome}: {_headline(results)}")
-    return BROKEN_INPUT if broken else EXIT_CODES[weightiest(outcomes)]
-
-
-def _headline(results: Results) -> str:
-    """The summary; of transactions with the first anomaly, and without a checker's name that it says
-    itself."""
-    if len(results.verdicts) != 1 or results.problems:
-        return results.summary
-    [verdict] = results.verdicts
-    said = verdict.summary if verdict.checker in verdict.summary.lower() else results.summary
-    shown = [one.summary for one in verdict.evidence[:1] if verdict.checker == "transactions"]
-    return "\n  ".join([said, *shown])
-
-
-def _wrong(message: str) -> int:
-    _complain(f"splitbrain check: {message}")
-    return USAGE_ERROR
-
-
-def _histories(path: Path) -> list[Path]:
-    """The run folders and files that an argument means."""
-    if not path.is_dir() or (path / "history.jsonl").exists():
-        return [path]
-    return sorted(file.parent for file in path.glob("**/history.jsonl"))
-
-
-def _checker(options: argparse.Namespace, *, ours: bool = False) -> Checker:
-    """What --model means, of a run of the harness's own or of somebody else's history. Raises UnknownModel,
-    ValueError."""
-    from splitbrain.checkers._values import FOUND_OUT
-    from splitbrain.checkers.catalogue import checker_named, holding
-    from splitbrain.checkers.coarse_clocks import CoarseClocks
-    from splitbrain.checkers.linearizability.linearizable import Linearizable
-    from splitbrain.checkers.linearizability.models import model_named
-    from splitbrain.harness.history import edn
-
-    name = options.model or "cas-register"
-    initial = None if ours else FOUND_OUT
-    if options.initial is not None:
-        try:
-            initial = edn.value(options.initial)
-        except edn.EdnError as error:
-            raise ValueError(f"--initial={options.initial}: neither EDN nor JSON: {error.why}") from error
-    checker: Checker | None = checker_named(name, options.elle_command, initial)
-    if checker is None:
-        model = model_named(name)
-        if options.initial is not None:
-            try:
-                model.beginning(initial)
-            except ValueError as error:
-                raise ValueError(f"--initial={options.initial}: {name}: {error}") from error
-        checker = Linearizable(name, options.failed_cas, initial=initial)
-    elif options.initial is not None:
-        try:
-            holding(name, initial)
-        except ValueError as error:
-            raise ValueError(f"--initial={options.initial}: {error}") from error
-    return CoarseClocks(checker)
-
-
-def _judge(path: Path, options: argparse.Namespace) -> Results:
-    """Judge one run, history or report."""
-    from splitbrain.harness.report import carried
-
-    if path.suffix != ".html":
-        return _judge_stored(path, options)
-    with tempfile.TemporaryDirectory() as folder:
-        carried.unpack(path, Path(folder))
-        return _judge_stored(Path(folder), options, stranger=True)
-
-
-def _judge_stored(path: Path, options: argparse.Namespace, *, stranger: bool = False) -> Results:
-    """Judge one run or history; a run that was killed before it was judged gets its results now.
-
-    `stranger`: it may be one's: then nothing that it names is imported.
-    """
-    from splitbrain.harness import index, registry, store
-    from splitbrain.harness.assembly import checkers_of, test_of
-    from splitbrain.harness.history import formats
-    from splitbrain.harness.judge import conclude, judge
-
-    history = formats.read(path, keyed=options.keyed, keep=True)
-    for warning in history.warnings:
-        _complain(warning)
-    ours = (path / "test.json").exists()
-    if options.model is not None or options.initial is not None or not ours:
-        return judge(history, [_checker(options, ours=ours)], [])
-    record = store.read_test(path)
-    try:
-        test = test_of(record, told=stranger)
-    except registry.UnknownName:
-        if record.said is None:
-            raise
-        test = test_of(record, told=True)  # the adapter is elsewhere
-    checkers, safety_only = checkers_of(test), test.nemesis.safety_only
-    try:
-        earlier = store.read_results(path)
-    except FileNotFoundError:
-        results = conclude(path, history, checkers, [], safety_only)
-        if index.exists(root := path.resolve().parents[1]):
-            index.refresh(root, sys.stderr)
-        return results
-    return judge(history, checkers, earlier.problems, safety_only)
-
-
-# --- splitbrain export ---------------------------------------------------------------------------------
-
-
-def _export(options: argparse.Namespace) -> int:
-    from splitbrain.harness.history import BrokenHistory, formats
-
-    write = formats.WRITERS.get(options.target.suffix)
-    if write is None:
-        _complain(f"splitbrain export: {options.target}: the name must end in {' or '.join(formats.WRITERS)}")
-        return USAGE_ERROR
-    try:
-        history = formats.read(options.path)
-    except FileNotFoundError as error:
-        _complain(f"splitbrain export: {error.filename}: there is no such file or folder")
-        return USAGE_ERROR
-    except (BrokenHistory, OSError) as error:
-        _complain(f"{options.path}: broken: {error}")
-        return BROKEN_INPUT
-    try:
-        write(history, options.target)
-    except OSError as error:
-        _complain(f"splitbrain export: {options.target}: cannot be written: {error.strerror}")
-        return USAGE_ERROR
-    for warning in history.warnings:
-        _complain(warning)
-    _say(f"{options.target}: {len(history)} events")
     return 0
 
 

@@ -5,8 +5,8 @@ Verifies
     consistency model promises: from read uncommitted over snapshot isolation to strict serializability, each
     also with the order of sessions or of real time. What is found is named as Adya and Elle name it.
 Does not verify
-    predicates; what happens inside the database; liveness. A value that nobody wrote may have been there
-    before, so in registers it counts only if asked for (`--anomalies=garbage-read`).
+    predicates; what happens inside the database; liveness. A register value that no transaction wrote is the
+    initial value if it can be; otherwise it is a garbage-read.
 Algorithm and source
     Kingsbury & Alvaro, "Elle: Inferring Isolation Anomalies from Experimental Observations" (VLDB 2020): a
     graph of dependencies, whose cycles are the anomalies. The theory is in `_lists`, `_registers`,

@@ -43,18 +43,21 @@ _INTEGER, _NAME, _NOTHING, _OTHER, _OPEN_VECTOR, _OPEN_MAP, _OPEN_SET, _CLOSE = 
 
 _DEEPEST = 64
 """Brackets within brackets; what is deeper is STRANGE."""
+_LONGEST = 64
+"""Characters of a number; a longer one is STRANGE, because the general reader enforces the limit."""
 
 # Names of at most eight bytes are compared as numbers.
 _TYPE, _PROCESS, _F, _VALUE, _TIME, _INDEX, _KEY = (
     int.from_bytes(word, "big") for word in (b"type", b"process", b"f", b"value", b"time", b"index", b"key")
 )
+_ERROR, _NODE = (int.from_bytes(word, "big") for word in (b"error", b"node"))
 _INVOKE, _OK, _FAIL, _INFO = (int.from_bytes(word, "big") for word in (b"invoke", b"ok", b"fail", b"info"))
 _R, _W, _APPEND, _NIL, _NULL = (
     int.from_bytes(word, "big") for word in (b"r", b"w", b"append", b"nil", b"null")
 )
 
 # Positions in `used`.
-EVENTS, MICRO, ELEMENTS, ATOMS, ATOM_BYTES, FULL, LAST_INDEX, LAST_TIME, ENCLOSED, TOKENS = range(10)
+EVENTS, MICRO, ELEMENTS, ATOMS, ATOM_BYTES, FULL, LAST_INDEX, LAST_TIME, ENCLOSED, TOKENS, FIELDS = range(11)
 # Whether the events stand in one vector or array.
 NOT_KNOWN, OPENED, CLOSED, BARE = range(4)
 
@@ -87,6 +90,8 @@ class Tape(NamedTuple):
     atom_bytes: NDArray[np.uint8]
     atom_slots: NDArray[np.int64]
     """A hash table of the atoms, always more than half empty."""
+    fields: NDArray[np.int64]
+    """The names of the fields that the scanner skipped, as atoms. The caller decides whether they matter."""
     token: NDArray[np.int8]
     """Kinds of tokens, of the events that are being scanned."""
     number: NDArray[np.int64]
@@ -188,6 +193,8 @@ def _lex(
             while at < size and not _ends_atom(data[at]):
                 kind = _OTHER
                 at += 1
+            if at - begin > _LONGEST:
+                return STRANGE, whole, boundary
             number[count] = -value if byte == 45 else value
         elif byte == 91 or byte == 40 or byte == 123 or byte == 35:  # [ ( { #
             if byte == 35:
@@ -299,6 +306,7 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
         process = -2  # not told yet
         index = used[LAST_INDEX] + 1
         time = f = value_at = -1
+        timed = False
         end = number[at]
         at += 1
         while at < end:
@@ -308,9 +316,13 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
             at += 1
             kind, told = token[at], number[at]
             if name == _TYPE:
+                if type_ >= 0:
+                    return STRANGE, where
                 if kind == _NAME:
                     type_ = _type(told)
             elif name == _PROCESS:
+                if process != -2:
+                    return STRANGE, where
                 if kind == _INTEGER and told >= 0:
                     process = told
                 elif kind == _NAME:
@@ -318,15 +330,17 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
                 else:
                     return STRANGE, where
             elif name == _VALUE:
+                if value_at >= 0:
+                    return STRANGE, where
                 value_at = at
             elif name == _INDEX:
                 if kind != _INTEGER:
                     return STRANGE, where
                 index = told
             elif name == _TIME:
-                if kind != _INTEGER:
+                if kind != _INTEGER or told < -1 or timed:
                     return STRANGE, where
-                time = told
+                time, timed = told, True
             elif name == _F:
                 if kind != _NAME:
                     return STRANGE, where
@@ -335,8 +349,13 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
                     if last_atom < 0:
                         return GROW, where
                 f = last_atom
-            elif name == _KEY and kind != _NOTHING:
-                return STRANGE, where
+            elif name == _KEY:
+                if kind != _NOTHING:
+                    return STRANGE, where
+            elif name != _ERROR and name != _NODE:
+                status = _note_field(tape, data, at - 1)
+                if status != DONE:
+                    return status, where
             at = (told if kind >= _OPEN_VECTOR else at) + 1
         at = end + 1
         if type_ < 0 or process == -2 or index <= used[LAST_INDEX]:
@@ -423,6 +442,23 @@ def _parse(tape: Tape, data: NDArray[np.uint8], tokens: int, base: int, strict: 
         used[LAST_INDEX] = index
         used[LAST_TIME] = time
     return DONE, 0
+
+
+@njit(cache=True, nogil=True)
+def _note_field(tape: Tape, data: NDArray[np.uint8], token: int) -> int:
+    """Add a name to `tape.fields`, and return a status."""
+    atom = _atom(tape, data, token)
+    if atom < 0:
+        return GROW
+    count = tape.used[FIELDS]
+    for i in range(count):
+        if tape.fields[i] == atom:
+            return DONE
+    if count == len(tape.fields):
+        return STRANGE
+    tape.fields[count] = atom
+    tape.used[FIELDS] += 1
+    return DONE
 
 
 @njit(cache=True, nogil=True)

@@ -39,6 +39,8 @@ class Options:
     """Milliseconds of search per component, about."""
     initial: Any = None
     """What registers or lists held at first: see `checkers.elle._beginnings`."""
+    unwritten_reads: bool = False
+    """Assume, as Elle does, that a client outside the history wrote register values that are only read."""
 
 
 @dataclass(frozen=True)
@@ -188,8 +190,7 @@ def analyse(transactions: Transactions, workload: Workload, options: Options | N
     options = options or Options()
     forbidden = consistency.forbidden(options.models, options.anomalies)
     of_workload(transactions, workload)
-    # If not, somebody may have written what was read, of whom the history does not tell.
-    complete = "garbage-read" in options.anomalies
+    complete = not options.unwritten_reads or "garbage-read" in options.anomalies
     # Who asks for garbage-read alone promises nothing that would allow a stale read.
     transactions = begun_with(
         transactions, workload, options.initial, complete=complete and bool(options.models)

@@ -7,15 +7,14 @@ error. With --verbose (or --output=json) the whole analysis as JSON instead, in 
 own verdict.
 
 Exit codes: 0 if nothing is false (also if something is unknown), 1 if something is, or for wrong options; 255
-if a file is missing or broken.
+if a file is missing, broken or over a limit, and for any failure of elle-py itself.
 
-Files are EDN or JSON, whatever their content says, unless --format tells which they must be.
+The format of a file is recognised by its content (docs/histories.md). --format requires a particular one.
 """
 
 from __future__ import annotations
 
 import argparse
-import re
 import sys
 import traceback
 from collections.abc import Callable, Mapping, Sequence
@@ -24,7 +23,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from splitbrain.checkers._values import FOUND_OUT
-from splitbrain.harness.history import BrokenHistory, edn
+from splitbrain.harness import limits
+from splitbrain.harness.history import BrokenHistory, edn, files, formats
+from splitbrain.harness.history.arguments import add_arguments, read_options
+from splitbrain.harness.terminal import printable
 
 if TYPE_CHECKING:
     from splitbrain.checkers import Checker
@@ -59,6 +61,8 @@ class Options:
     negative_balances: bool
     total_amount: int | None
     initial: Any
+    unwritten_reads: bool
+    reading: formats.ReadOptions
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -69,15 +73,17 @@ def main(arguments: Sequence[str] | None = None) -> int:
         sys.stdout.write(parser.format_help())
         return 0
     options = _understood(parser, parsed)
-    _hear_of_compilation()
-    codes = set()
-    for file in options.files:
-        try:
-            codes.add(_judge(file, options))
-        except (BrokenHistory, OSError) as error:
-            _complain(f"elle-py: {error}")
-            return FAILED
-    return max(codes, default=0)
+    try:
+        with limits.adjusted(parsed.limit):
+            return max([_judge(file, options) for file in options.files], default=0)
+    except limits.InvalidSetting as error:
+        parser.error(str(error))
+    except (BrokenHistory, limits.LimitExceeded, OSError) as error:
+        _complain(f"elle-py: {error}")
+    except Exception:  # Python's own exit code would mean "false"
+        for line in traceback.format_exc().splitlines():
+            _complain(line)
+    return FAILED
 
 
 def _hear_of_compilation() -> None:
@@ -87,12 +93,12 @@ def _hear_of_compilation() -> None:
 
 
 def _complain(line: str) -> None:
-    sys.stderr.write(line + "\n")
+    sys.stderr.write(printable(line) + "\n")
 
 
 class _Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
-        self.exit(WRONG_OPTIONS, f"elle-py: {message}\n")
+        self.exit(WRONG_OPTIONS, f"elle-py: {printable(message)}\n")
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -136,6 +142,12 @@ def _parser() -> argparse.ArgumentParser:
         help="accepted for compatibility and ignored",
     )
     add("-b", "--max-plot-bytes", type=int, default=65536, metavar="N", help="no picture larger than that")
+    add(
+        "--allow-unwritten-reads",
+        action="store_true",
+        help="rw-register: as Elle does, assume that a client outside the history wrote the values that no "
+        "transaction wrote",
+    )
     others = parser.add_argument_group("other models")
     add = others.add_argument
     add(
@@ -150,6 +162,7 @@ def _parser() -> argparse.ArgumentParser:
         help="bank: the sum of all balances (default: the first read's)",
     )
     add("--max-transfer", type=int, metavar="N", help="bank: accepted; no verdict depends on it")
+    add_arguments(parser)
     return parser
 
 
@@ -170,7 +183,7 @@ def _understood(parser: argparse.ArgumentParser, parsed: argparse.Namespace) -> 
                 names = {"set": "set-final", "counter": "counter-bounds"}
                 holding(names.get(parsed.model, parsed.model), initial)
         except edn.EdnError as error:
-            parser.error(f"--initial={parsed.initial}: neither EDN nor JSON: {error.why}")
+            parser.error(f"--initial={parsed.initial[:80]}: neither EDN nor JSON: {error.why}")
         except ValueError as error:
             parser.error(f"--initial={parsed.initial}: {error}")
     if parsed.plot_format == "png":
@@ -189,6 +202,8 @@ def _understood(parser: argparse.ArgumentParser, parsed: argparse.Namespace) -> 
         negative_balances=parsed.allow_negative_balances,
         total_amount=parsed.total_amount,
         initial=initial,
+        unwritten_reads=parsed.allow_unwritten_reads,
+        reading=read_options(parsed, ("read", "write", "cas") if parsed.model == "cas-register" else ()),
     )
 
 
@@ -204,9 +219,11 @@ def _judge(file: str, options: Options) -> int:
     """Print what is to be said of the file; the exit code for it. Raises BrokenHistory, OSError."""
     if options.format is not None:
         _check_format(file, options.format)
+    _hear_of_compilation()
+    warnings: list[str] = []
     try:
         verdict, analysis = (
-            _transactions(file, options) if options.model in TRANSACTIONS else _other(file, options)
+            _transactions(file, options, warnings) if options.model in TRANSACTIONS else _other(file, options)
         )
     except MemoryError:
         _complain(f"{file}: out of memory")
@@ -217,24 +234,27 @@ def _judge(file: str, options: Options) -> int:
 
         sys.stdout.write(json.dumps(analysis, indent=1) + "\n")
     else:
-        sys.stdout.write(f"{file} \t {result}\n")
+        sys.stdout.write(f"{printable(file)} \t {result}\n")
         if verdict is not None and (result != "true" or "provided" in verdict.details):
             _complain(f"{file}: {verdict.summary}")
             for evidence in verdict.evidence[:1]:
                 _complain(f"  {evidence.summary}")
     sys.stdout.flush()
+    for warning in warnings:
+        _complain(warning)
     return 1 if result == "false" else 0
 
 
 def _check_format(file: str, wanted: str) -> None:
     """Raises BrokenHistory if the file is of another format than it must be."""
-    from splitbrain.harness.history import formats
-
-    with formats.opened(file) as opened:
-        head = opened.read(4096)
-    is_json = re.match(rb'\s*\[?\s*\{\s*"', head) is not None
-    empty = re.fullmatch(rb"\s*(?:\[\s*\]\s*)?", head)  # is both
-    if not empty and is_json != (wanted == "json"):
+    path = files.locate(Path(file))
+    if not path.is_file():  # a pipe cannot be read twice
+        return
+    with files.opened(path) as opened:
+        head = files.as_utf8(path, opened.read(1 << 16), is_whole=False)
+    is_empty = b"".join(head.split()) in (b"", b"[]")  # which is both
+    is_json = formats.detect(head, formats.ReadOptions()).name == "json"
+    if not is_empty and is_json != (wanted == "json"):
         raise BrokenHistory(file, 1, f"not {wanted.upper()}: {head[:40]!r}")
 
 
@@ -244,19 +264,23 @@ def _result(model: str, verdict: Verdict) -> str:
     return _RESULTS[verdict.valid]
 
 
-def _transactions(file: str, options: Options) -> tuple[Verdict, dict[str, Any]]:
+def _transactions(file: str, options: Options, warnings: list[str]) -> tuple[Verdict, dict[str, Any]]:
     from splitbrain.checkers.elle import analysis, artifacts, reader
     from splitbrain.checkers.elle.transactions import NotTransactions
     from splitbrain.harness.verdict import Verdict
 
     chosen = analysis.Options(
-        options.models, options.anomalies, options.cycle_search_timeout, options.initial
+        options.models,
+        options.anomalies,
+        options.cycle_search_timeout,
+        options.initial,
+        options.unwritten_reads,
     )
     try:
         workload: Workload = "list-append" if options.model == "list-append" else "rw-register"
-        found = analysis.analyse(reader.read(file), workload, chosen)
+        found = analysis.analyse(reader.read(file, options.reading, warnings.append), workload, chosen)
         if found.valid == "invalid" and found.transactions.by_time:
-            found = _in_any_order(file, workload, chosen, found)
+            found = _in_any_order(formats.read_with(file, options.reading), workload, chosen, found)
     except NotTransactions as error:
         verdict = Verdict(checker="transactions", valid="unknown", summary=f"Not judged: {error}.")
         return verdict, _other_analysis(verdict)
@@ -268,26 +292,26 @@ def _transactions(file: str, options: Options) -> tuple[Verdict, dict[str, Any]]
     return found.verdict(), artifacts.as_elle(found)
 
 
-def _in_any_order(file: str, workload: Workload, options: AnalysisOptions, found: Analysis) -> Analysis:
+def _in_any_order(
+    history: History, workload: Workload, options: AnalysisOptions, found: Analysis
+) -> Analysis:
     """What is true of the history whatever came first of events at one time."""
     from splitbrain.checkers.coarse_clocks import UNDECIDED, settled
     from splitbrain.checkers.elle.analysis import analyse
     from splitbrain.checkers.elle.transactions import from_history
-    from splitbrain.harness.history import formats
 
     def judge(history: History) -> Analysis:
         return analyse(from_history(history), workload, options)
 
-    sure, _ = settled(judge, formats.read(file), found)
+    sure, _ = settled(judge, history, found)
     return replace(found, cases={}, doubts=(UNDECIDED,)) if sure is None else sure
 
 
 def _other(file: str, options: Options) -> tuple[Verdict, dict[str, Any]]:
     from splitbrain.checkers.coarse_clocks import CoarseClocks
-    from splitbrain.harness.history import formats
     from splitbrain.harness.verdict import Verdict
 
-    history = formats.read(file)
+    history = formats.read_with(file, options.reading)
     for warning in history.warnings:
         _complain(warning)
     checker = CoarseClocks(_CHECKERS[options.model](options))

@@ -3,43 +3,64 @@
 JSON and EDN go through the scanner (`checkers.elle._scan`), piece by piece, and never become Python objects:
 a million transactions (300 MB) in two to three seconds of one core (`benchmarks/elle.py`). Whatever
 it does not know goes through `harness.history.formats`, which is exact and slow; so does whatever is broken,
-since the general reader says where and why.
+since the general reader says where and why, and so does any file under a megabyte.
 """
 
 from __future__ import annotations
 
-import io
-import re
+import zlib
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.elle.transactions import Transactions, from_history, spoken
-from splitbrain.harness.history import OK, OPEN, formats
+from splitbrain.harness import limits
+from splitbrain.harness.history import OK, OPEN, files, formats, roles
 from splitbrain.harness.history.order import by_time
+from splitbrain.harness.history.records import ReadOptions
 
 if TYPE_CHECKING:
     from splitbrain.checkers.elle._scan import Tape
 
 PIECE_BYTES = 16 << 20
+SCAN_BYTES = 1 << 20
+"""The size from which the scanner is used."""
 
 
-def read(path: str | Path) -> Transactions:
-    """The transactions in a file or a run's folder.
+def read(
+    path: str | Path, options: ReadOptions | None = None, warn: Callable[[str], None] = lambda warning: None
+) -> Transactions:
+    """Read the transactions in a file or a run's directory. `warn` receives what was assumed or skipped.
 
-    Raises NotTransactions; BrokenHistory; OSError.
+    Raises NotTransactions, BrokenHistory, LimitExceeded, OSError.
     """
-    path = Path(path)
-    if path.is_dir():
-        path = path / "history.jsonl"
-    scanned = _scan(path)
-    return scanned if scanned is not None else from_history(formats.read(path))
+    path, options = files.locate(Path(path)), options or ReadOptions()
+    scanned = _scan(path, warn) if not options.changes_content and _is_worth_scanning(path) else None
+    if scanned is not None:
+        return scanned
+    history = formats.read_with(path, options)
+    for warning in history.warnings:
+        warn(warning)
+    return from_history(history)
 
 
-def _scan(path: Path) -> Transactions | None:
+def _is_worth_scanning(path: Path) -> bool:
+    """Return whether the file is large and full of events. The general reader is stricter about syntax."""
+    if not path.is_file():  # a pipe cannot be read twice
+        return False
+    with files.opened(path) as file:
+        head = file.read(SCAN_BYTES)
+        if not files.is_plain(path) and len(zlib.compress(head)) * limits.ORDINARY_COMPRESSION < len(head):
+            while file.read(SCAN_BYTES):  # refuses a decompression bomb before its events fill the memory
+                pass
+    return len(head) == SCAN_BYTES and b"}" in head[SCAN_BYTES // 2 :]
+
+
+def _scan(path: Path, warn: Callable[[str], None] = lambda warning: None) -> Transactions | None:
     """None if the scanner does not know what to make of it."""
     from splitbrain.checkers.elle import _scan
 
@@ -47,14 +68,11 @@ def _scan(path: Path) -> Transactions | None:
     tape = _new_tape()
     buffer = np.empty(PIECE_BYTES, np.uint8)
     kept = base = 0  # bytes in the buffer, and where they begin in the file
-    with formats.opened(path) as file:
-        strict: bool | None = None
+    strict = files.is_stored_run(path)
+    with files.opened(path) as file:
         while True:
-            came = cast(io.BufferedIOBase, file).readinto(buffer[kept:].data)
-            filled = kept + (came or 0)
-            if strict is None:
-                start = re.sub(rb"\A(?:\s+|;[^\n]*\n)+", b"", buffer[:4096][:filled].tobytes())
-                strict = path.suffix == ".jsonl" or re.match(rb'\{\s*"', start) is not None
+            came = file.readinto(buffer[kept:].data)
+            filled = kept + came
             at = 0
             while True:
                 status, more = _scan.scan(tape, buffer[at:], filled - at, base + at, strict)
@@ -73,7 +91,29 @@ def _scan(path: Path) -> Transactions | None:
                 buffer = np.concatenate([buffer, np.empty_like(buffer)])
     if tape.used[_scan.ENCLOSED] == _scan.OPENED:
         return None
-    return _transactions(path, tape)
+    transactions = _transactions(path, tape)
+    skipped = [
+        _atom(tape, atom).removeprefix(":") for atom in tape.fields[: tape.used[_scan.FIELDS]].tolist()
+    ]
+    skipped = [name for name in skipped if name not in ("version", "exception")]
+    if transactions is None or not all(map(roles.is_inert, skipped)):
+        return None
+    if transactions.by_time:
+        warn(f"{path}: times go back; the times decide")
+    for warning in roles.ignored_warning(path, skipped):
+        warn(warning)
+    return transactions
+
+
+def _atom(tape: Tape, atom: int) -> str:
+    from splitbrain.checkers.elle._scan import ATOM
+
+    at = atom - ATOM
+    return (
+        tape.atom_bytes[tape.atom_end[at - 1] if at else 0 : tape.atom_end[at]]
+        .tobytes()
+        .decode(errors="replace")
+    )
 
 
 def _new_tape() -> Tape:
@@ -97,11 +137,12 @@ def _new_tape() -> Tape:
         atom_end=np.empty(atoms // 2, np.int64),
         atom_bytes=np.empty(16 * atoms, np.uint8),
         atom_slots=np.full(atoms, -1, np.int64),
+        fields=np.empty(32, np.int64),
         token=np.empty(tokens, np.int8),
         number=np.empty(tokens, np.int64),
         start=np.empty(tokens, np.int64),
         stop=np.empty(tokens, np.int64),
-        used=np.array([0, 0, 0, 0, 0, 0, -1, 0, 0, 0], np.int64),
+        used=np.array([0, 0, 0, 0, 0, 0, -1, 0, 0, 0, 0], np.int64),
     )
 
 
@@ -193,5 +234,5 @@ def _transactions(path: Path, tape: Tape) -> Transactions | None:
 
 def _line(path: Path, offsets: NDArray[np.int64], event: int) -> int:
     """By where it begins in the file."""
-    with formats.opened(path) as file:
+    with files.opened(path) as file:
         return file.read(int(offsets[event])).count(b"\n") + 1

@@ -27,7 +27,7 @@ are integers) and of clients' operations (`History.operations`). What repeats is
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, fields, replace
 from functools import cached_property
 from pathlib import Path
@@ -174,18 +174,26 @@ class History:
             raise BrokenHistory(self.source, self.line(position), why)
 
     @classmethod
-    def read(cls, path: str | Path, *, keep: bool = False) -> History:
-        """The history in a store's `history.jsonl`. `keep`: leave a copy beside it that loads faster.
+    def read(
+        cls,
+        path: str | Path,
+        *,
+        keep: bool = False,
+        load: Callable[[Path], bytes] = Path.read_bytes,
+        inspect: stored.Inspect | None = None,
+    ) -> History:
+        """Read a store's `history.jsonl`. `keep` leaves a copy beside it that loads faster.
 
-        Raises BrokenHistory; OSError if there is no such file.
+        `load` and `inspect` let `harness.history.formats.read` enforce its limits. Raises BrokenHistory, and
+        OSError if there is no such file.
         """
         path = Path(path)
         warnings: list[str] = []
         copy = sidecar.load(path, warnings)
         if copy is not None:
             return cls(copy, source=path, warnings=warnings)
-        data = path.read_bytes()
-        history = cls(stored.parse(path, data, warnings), source=path, warnings=warnings)
+        data = load(path)
+        history = cls(stored.parse(path, data, warnings, inspect), source=path, warnings=warnings)
         if keep:
             sidecar.save(path, sidecar.checksum(data), replace(history._events, partner=history._partner))
         return history

@@ -1,15 +1,17 @@
-"""EDN (extensible data notation, github.com/edn-format/edn): as much of it as Jepsen's histories hold.
+"""A reader and writer of EDN (extensible data notation, github.com/edn-format/edn).
 
 Rules
 -----
-1. What is read becomes JSON values, for that is what operations hold. A keyword keeps its colon, so `:x` is
-   another value than `"x"` (but not than the string `":x"`).
-2. Vectors and lists become lists, maps dicts; symbols and characters strings; a tagged element becomes the
-   element, a ratio a float. A set becomes a list that knows to be one (`Set`), and a map that no dict can
-   hold one of its pairs (`Pairs`). Which values are equal is the business of `checkers._values`.
-3. What is written is the reverse where that is possible.
-4. Whatever else is not EDN raises `EdnError` with its line. No evaluation, no namespaces, no metadata. What
-   Clojure prints and cannot read (`#object[...]`) is read like any tagged element: errors are full of it.
+1. Elements become JSON values, because operations hold those. A keyword keeps its colon, so `:x` differs from
+   `"x"`, but not from the string `":x"`.
+2. Vectors and lists become lists, and maps become dicts. Symbols and characters become strings, a tagged
+   element becomes the element, and a ratio a float. A set becomes a `Set`, and a map that no dict can hold
+   becomes `Pairs`. `checkers._values` defines which values are equal.
+3. The writer emits only what the specification allows. A string is written as a keyword only if it is a legal
+   one.
+4. The reader also accepts what Clojure prints, because Jepsen's files contain it: ratios, hexadecimal
+   numbers, `##Inf`, regular expressions, `#object[...]`, namespaced maps (`#:a{:b 1}`) and keywords with any
+   characters. Anything else raises `EdnError` with its line. Nothing is evaluated.
 """
 
 from __future__ import annotations
@@ -17,12 +19,13 @@ from __future__ import annotations
 import json
 import math
 import re
+from collections import Counter
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Literal
 
 
 class EdnError(ValueError):
-    """Not EDN; `line` counts from 1. `at_end`: the text ends where more should follow."""
+    """The text is not EDN. `line` counts from 1. `at_end` is true if the text ends inside an element."""
 
     def __init__(self, line: int, why: str, at_end: bool = False) -> None:
         super().__init__(f"line {line}: {why}")
@@ -31,159 +34,314 @@ class EdnError(ValueError):
         self.at_end = at_end
 
 
+class TooLarge(EdnError):
+    """An element exceeds the reader's `depth_max` or `digits_max`."""
+
+    def __init__(self, line: int, what: Literal["depth", "digits"]) -> None:
+        super().__init__(line, "nested too deeply" if what == "depth" else "a number is too long")
+        self.what = what
+
+
 class Set(list[Any]):
-    """The elements of a set, in an order that depends on them alone."""
+    """The elements of a set, in a canonical order."""
 
 
 class Pairs(list[Any]):
-    """The [key, value] pairs of a map that no dict can hold, in such an order: a key is a collection, or 1
-    and true are two."""
+    """The [key, value] pairs of a map that no dict can hold, in a canonical order.
+
+    A dict cannot hold a collection as a key, or both 1 and true.
+    """
 
 
-_BLANK = re.compile(r"(?:[\s,]+|;[^\n]*)*")
+_DEPTH_MAX = 200
+"""The default. `dumps` recurses, so deeper values could exhaust Python's stack."""
+_DIGITS_MAX = 3500
+"""The default. Python converts no integer of over 4,300 decimal digits, or about 3,570 hexadecimal ones."""
+
+_WORD = r"""[^\s,;()\[\]{}"\\]"""
 _TOKEN = re.compile(
-    r"""(?P<open>\#?\{|[\[(])
-      | (?P<close>[\])}])
-      | (?P<keyword>:[^\s,;()\[\]{}"]+)
-      | (?P<string>"(?:[^"\\]|\\.)*")
+    rf"""[\s,]*+(?:
+        (?P<keyword>:[^\s,;()\[\]{{}}"]+)
+      | (?P<integer>-?(?:0|[1-9][0-9]{{0,17}})(?!{_WORD}))
+      | (?P<open>[\[({{]|\#\{{|\#:{_WORD}+[\s,]*\{{)
+      | (?P<close>[\])}}])
+      | (?P<string>\#?"[^"\\]*+(?:\\.[^"\\]*+)*+")
+      | (?P<comment>;[^\n]*)
       | (?P<discard>\#_)
-      | (?P<symbolic>\#\#(?:Inf|-Inf|NaN))
-      | (?P<tag>\#[A-Za-z:][^\s,;()\[\]{}"]*|\#(?="))
-      | (?P<character>\\(?:[A-Za-z]\w+|.))
-      | (?P<atom>[^\s,;()\[\]{}"#\\]+)""",
+      | (?P<tag>\#[^\W\d_]{_WORD}*)
+      | (?P<character>\\\S{_WORD}*)
+      | (?P<atom>{_WORD}+)
+      | (?P<end>\Z)
+      | (?P<stray>.))""",
     re.VERBOSE | re.DOTALL,
 )
-_INTEGER = re.compile(r"[+-]?\d+N?")
+_INTEGER = re.compile(r"[+-]?(?:0|[1-9][0-9]*)N?")
 _HEXADECIMAL = re.compile(r"0x[0-9a-fA-F]+")
-_FLOAT = re.compile(r"[+-]?\d+(?:\.\d*)?(?:[eE][+-]?\d+)?M?")
-_RATIO = re.compile(r"([+-]?\d+)/(\d+)")
-_NAME = re.compile(r"[A-Za-z*!_?$%&=<>+.-][\w*!?$%&=<>+.#'/-]*")
-_KEYWORD = re.compile(r":[^\s,;()\[\]{}\"]+")
-_CLOSES = {"[": "]", "(": ")", "{": "}", "#{": "}"}
-_CONSTANTS = {"nil": None, "true": True, "false": False}
-_SYMBOLIC = {"##Inf": math.inf, "##-Inf": -math.inf, "##NaN": math.nan}
-_CHARACTERS = {"newline": "\n", "return": "\r", "space": " ", "tab": "\t"}
+_FLOAT = re.compile(r"[+-]?(?:0|[1-9][0-9]*)(?:\.[0-9]*)?(?:[eE][+-]?[0-9]+)?M?")
+_RATIO = re.compile(r"([+-]?[0-9]+)/([0-9]+)")
+_NUMERIC = re.compile(r"[+.-]?[0-9]")
+_NAME = r"(?![+.-]?\d|[:#'])[\w.*+!?$%&=<>:#'-]+"
+_SYMBOL = re.compile(rf"{_NAME}(?:/{_NAME})?|(?:{_NAME}/)?/")
+# Clojure's reader also refuses two colons in a row, and a colon at the end of either part.
+_KEYWORD = re.compile(rf":(?!.*:(?::|/|\Z)){_NAME}(?:/{_NAME})?")
+_CODE_POINT = re.compile(r"u[0-9a-fA-F]{4}|o[0-3]?[0-7]{1,2}")
+_SURROGATE = re.compile("[\ud800-\udfff]")
+_CLOSES = {"[": "]", "(": ")"}
+_CONSTANTS = {
+    "nil": None,
+    "true": True,
+    "false": False,
+    "##Inf": math.inf,
+    "##-Inf": -math.inf,
+    "##NaN": math.nan,
+}
+_CHARACTERS = {
+    "newline": "\n",
+    "return": "\r",
+    "space": " ",
+    "tab": "\t",
+    "formfeed": "\f",
+    "backspace": "\b",
+}
 
 
 def value(text: str) -> Any:
-    """What somebody typed, EDN or JSON. Raises EdnError."""
+    """Parse one value of JSON or EDN, as typed on a command line. Raises EdnError."""
     try:
-        return json.loads(text)
-    except ValueError:
+        found = json.loads(text)
+    except (ValueError, RecursionError):
         forms = list(loads(text))
-    if len(forms) != 1:
-        raise EdnError(1, f"{len(forms)} values, not one")
-    return forms[0][1]
+        if len(forms) != 1:
+            raise EdnError(1, f"{len(forms)} values, not one") from None
+        return forms[0][1]
+    if not _is_shallow(found):
+        raise TooLarge(1, "depth")
+    return found
 
 
-def loads(text: str, enclosed: bool = False) -> Iterator[tuple[int, Any]]:
-    """Each top-level form of the text with the line where it starts.
-
-    `enclosed`: the text is one vector or list; its elements are given instead.
-    """
-    stack: list[tuple[str, list[Any], int]] = []
-    discards: list[int] = []  # depths at which the next form is to be dropped, innermost last
-    position, line = 0, 1
-    outer = 1 if enclosed else 0
-    while True:
-        blank = _BLANK.match(text, position)
-        assert blank is not None  # it matches the empty string
-        line += text.count("\n", position, blank.end())
-        position = blank.end()
-        if position == len(text):
+def _is_shallow(value: Any) -> bool:
+    level = [value]
+    for _ in range(_DEPTH_MAX):
+        collections = (one for one in level if isinstance(one, list | dict))
+        level = [part for one in collections for part in (one.values() if isinstance(one, dict) else one)]
+        if not level:
             break
-        token = _TOKEN.match(text, position)
-        if token is None:
-            rest = text[position : position + 20]
-            raise EdnError(line, f"not EDN: {rest!r}", at_end=text[position] == '"')
-        kind, word = token.lastgroup, token.group()
-        start = line
-        position = token.end()
-        if kind == "open":
-            stack.append((word, [], line))
+    return not any(isinstance(one, list | dict) for one in level)
+
+
+def loads(
+    text: str,
+    enclosed: bool = False,
+    *,
+    depth_max: int = _DEPTH_MAX,
+    digits_max: int = _DIGITS_MAX,
+    map_lines: dict[int, int] | None = None,
+) -> Iterator[tuple[int, Any]]:
+    """Yield each top-level element of the text with the line where it starts.
+
+    If `enclosed`, the text consists of vectors or lists, and their elements are yielded instead. `map_lines`,
+    if given, receives the line of every map by its `id`. Raises EdnError.
+    """
+    line_at = _Lines(text).at
+    # The innermost open collection: its bracket, position, elements, the tags and discards that wait for an
+    # element, and the value of `conflated` at its start. `stack` has those around it.
+    bracket, start, conflated_before = "", 0, 0
+    items: list[Any] = []
+    prefixes: list[str] = []
+    stack: list[tuple[str, int, list[Any], list[str], int]] = []
+    conflated = 0  # elements so far whose Python value a different EDN element has too
+    outer = int(enclosed)
+    keywords: dict[str, str] = {}
+    element: Any
+    for token in _TOKEN.finditer(text):
+        kind = token.lastgroup
+        assert kind is not None
+        word = token[kind]
+        if kind == "keyword":
+            element = keywords.setdefault(word, word)
+        elif kind == "integer":
+            element = int(word)
+        elif kind == "open":
+            if len(stack) >= depth_max:
+                raise TooLarge(line_at(token.start(kind)), "depth")
+            if enclosed and not stack and word not in _CLOSES and "#_" not in prefixes:
+                raise EdnError(line_at(token.start(kind)), "a map stands outside the enclosing vector")
+            stack.append((bracket, start, items, prefixes, conflated_before))
+            bracket, start, items, prefixes, conflated_before = word, token.start(kind), [], [], conflated
             continue
-        if kind == "discard":
-            discards.append(len(stack))
+        elif kind == "close":
+            if not stack or _CLOSES.get(bracket, "}") != word:
+                raise EdnError(line_at(token.start(kind)), f"{word!r} closes nothing")
+            if prefixes:
+                raise EdnError(line_at(token.start(kind)), f"nothing follows {prefixes[-1][:40]}")
+            opened = start
+            try:
+                element = items if word != "}" else _braced(bracket, items, conflated == conflated_before)
+            except ValueError as error:
+                raise EdnError(line_at(opened), str(error)) from None
+            if map_lines is not None and word == "}":
+                map_lines[id(element)] = line_at(opened)
+            bracket, start, items, prefixes, conflated_before = stack.pop()
+        elif kind == "comment":
             continue
-        if kind == "tag":
+        elif kind == "discard" or kind == "tag":
+            prefixes.append(word)
             continue
-        if kind == "close":
-            if not stack or _CLOSES[stack[-1][0]] != word:
-                raise EdnError(line, f"{word!r} closes nothing")
-            opened, items, start = stack.pop()
-            if discards and discards[-1] > len(stack):
-                raise EdnError(line, "nothing follows #_")
-            value: Any = items
-            if opened == "{":
-                value = _map(items, start)
-            elif opened == "#{":
-                value = Set(sorted(items, key=dumps))
-            if enclosed and not stack:
-                outer = 0
+        elif kind == "end":
+            break
+        elif kind == "stray":
+            rest = text[token.start(kind) :][:20]
+            raise EdnError(line_at(token.start(kind)), f"unexpected {rest!r}", at_end=word == '"')
+        else:
+            if len(word) > digits_max and _NUMERIC.match(word):
+                raise TooLarge(line_at(token.start(kind)), "digits")
+            try:
+                element = _atom(kind, word)
+            except (ValueError, OverflowError) as error:
+                raise EdnError(line_at(token.start(kind)), str(error)) from None
+            conflated += isinstance(element, str) and (word[0] != '"' or word[1] == ":")
+            conflated += isinstance(element, float) and (
+                word[-1] == "M" or "/" in word or math.isnan(element)
+            )
+        if prefixes:
+            conflated += 1
+            while prefixes and prefixes[-1] != "#_":
+                if prefixes.pop() == "#uuid" and isinstance(element, str):
+                    element = element.lower()
+            if prefixes:
+                prefixes.pop()
                 continue
-        else:
-            value = _atom(kind, word, line)
-            line += word.count("\n")
-        if discards and discards[-1] == len(stack):
-            discards.pop()
-        elif len(stack) > outer:
-            stack[-1][1].append(value)
-        elif enclosed and not stack:
-            raise EdnError(start, "something stands outside the enclosing vector")
-        else:
-            yield start, value
+        if len(stack) > outer or (enclosed and stack and "#_" in stack[0][3]):
+            items.append(element)
+        elif len(stack) == outer:
+            yield line_at(opened if kind == "close" else token.start(kind)), element
+        elif kind != "close":
+            raise EdnError(line_at(token.start(kind)), "a value stands outside the enclosing vector")
     if stack:
-        raise EdnError(stack[-1][2], f"{stack[-1][0]!r} is never closed", at_end=True)
+        raise EdnError(line_at(start), f"{bracket[:40]!r} is never closed", at_end=True)
+    if prefixes:
+        raise EdnError(line_at(len(text.rstrip())), f"nothing follows {prefixes[-1][:40]}", at_end=True)
 
 
-def _map(items: list[Any], line: int) -> Any:
+class _Lines:
+    """Line numbers of positions in a text. Each lookup counts from the previous one."""
+
+    def __init__(self, text: str) -> None:
+        self._text = text
+        self._position = 0
+        self._line = 1
+
+    def at(self, position: int) -> int:
+        if position >= self._position:
+            self._line += self._text.count("\n", self._position, position)
+        else:
+            self._line -= self._text.count("\n", position, self._position)
+        self._position = position
+        return self._line
+
+
+def _braced(bracket: str, items: list[Any], exact: bool) -> Any:
+    """Build a set or a map. `exact`: elements that look equal are equal in EDN. Raises ValueError."""
+    if bracket == "#{":
+        texts = list(map(dumps, items))
+        if exact:
+            _refuse_duplicates(texts, "a set has the element")
+        return Set(items[at] for at in sorted(range(len(items)), key=texts.__getitem__))
+    if len(items) % 2:
+        raise ValueError("a map with a key that has no value")
     keys, values = items[::2], items[1::2]
-    if len(keys) != len(values):
-        raise EdnError(line, "a map with a key that has no value")
-    pairs = list(zip(keys, values, strict=True))
-    if not any(isinstance(key, list | dict) for key in keys) and len(found := dict(pairs)) == len(pairs):
-        return found
-    return Pairs(list(pair) for pair in sorted(pairs, key=dumps))
+    if bracket != "{":
+        namespace = bracket[2:].rstrip("{, \t\r\n")
+        keys = [_qualified(key, namespace) for key in keys]
+    try:
+        found = dict(zip(keys, values, strict=True))
+        if len(found) == len(keys):
+            return found
+    except TypeError:
+        pass  # a key is a collection
+    if exact:
+        _refuse_duplicates(list(map(dumps, keys)), "a map has the key")
+    return Pairs(sorted(map(list, zip(keys, values, strict=True)), key=dumps))
 
 
-def _atom(kind: str | None, word: str, line: int) -> Any:
-    if kind == "keyword":
-        return word
-    if kind == "string":
-        try:
-            return json.loads(word, strict=False)
-        except ValueError:
-            raise EdnError(line, f"not a string: {word[:40]}") from None
-    if kind == "character":
-        return _CHARACTERS.get(word[1:], word[1:])
-    if kind == "symbolic":
-        return _SYMBOLIC[word]
+def _refuse_duplicates(texts: list[str], what: str) -> None:
+    if len(set(texts)) < len(texts):
+        [(twice, _)] = Counter(texts).most_common(1)
+        raise ValueError(f"{what} {twice[:40]} twice")
+
+
+def _qualified(key: Any, namespace: str) -> Any:
+    """Return a key of a namespaced map with its namespace. `:_/a` opts out of it."""
+    if not isinstance(key, str) or not key.startswith(":"):
+        return key
+    if key.startswith(":_/"):
+        return f":{key[3:]}"
+    return key if "/" in key else f":{namespace}/{key[1:]}"
+
+
+def _atom(kind: str, word: str) -> Any:
+    """Convert a token that is not a bracket, keyword or small integer. Raises ValueError, OverflowError."""
     if word in _CONSTANTS:
         return _CONSTANTS[word]
+    if kind == "string":
+        return _string(word)
+    if kind == "character":
+        return _character(word[1:])
     if _INTEGER.fullmatch(word):
         return int(word.rstrip("N"))
-    if _HEXADECIMAL.fullmatch(word):
-        return int(word, 16)
     if _FLOAT.fullmatch(word):
         return float(word.rstrip("M"))
+    if _HEXADECIMAL.fullmatch(word):
+        return int(word, 16)
     ratio = _RATIO.fullmatch(word)
     if ratio and int(ratio[2]):
         return int(ratio[1]) / int(ratio[2])
-    if _NAME.fullmatch(word) or word == "/":
+    if _SYMBOL.fullmatch(word):
         return word
-    raise EdnError(line, f"neither a number nor a symbol: {word[:40]}")
+    raise ValueError(f"neither a number nor a symbol: {word[:40]}")
+
+
+def _string(word: str) -> str:
+    if word[0] == "#":  # a regular expression, whose backslashes are its own
+        return word[2:-1]
+    if "\\" not in word:
+        return word[1:-1]
+    try:
+        text: str = json.loads(word, strict=False)
+    except ValueError:
+        raise ValueError(f"a string has an unknown escape: {word[:40]}") from None
+    if _SURROGATE.search(text):
+        raise ValueError(f"a string has half of a surrogate pair: {word[:40]}")
+    return text
+
+
+def _character(name: str) -> str:
+    if len(name) == 1:
+        return name
+    if name in _CHARACTERS:
+        return _CHARACTERS[name]
+    if _CODE_POINT.fullmatch(name):
+        character = chr(int(name[1:], 16 if name[0] == "u" else 8))
+        if not _SURROGATE.match(character):
+            return character
+    raise ValueError(f"not a character: \\{name[:40]}")
+
+
+def is_keyword(text: str) -> bool:
+    """Return whether the text, with its colon, is a legal keyword."""
+    return text[:1] == ":" and _KEYWORD.fullmatch(text) is not None
 
 
 def dumps(value: Any) -> str:
-    """The value as EDN on one line: the same text for equal values."""
+    """Format the value as one line of EDN. Equal values get the same text."""
     if value is None:
         return "nil"
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, str):
-        return value if _KEYWORD.fullmatch(value) else json.dumps(value, ensure_ascii=False)
+        return value if is_keyword(value) else json.dumps(value, ensure_ascii=False)
     if isinstance(value, int):
-        return str(value)
+        return str(value) if -(2**63) <= value < 2**63 else f"{value}N"
     if isinstance(value, float):
         if math.isnan(value):
             return "##NaN"

@@ -3,10 +3,9 @@
 Rules
 -----
 1. It understands what `encode` writes, and every line of JSON like it: an object of the fields of `Op`, in
-   any order, with others among them. Whatever else a line holds (escapes in names, text beyond ASCII, numbers
-   beyond 18 digits or with a point in a field, damage), it leaves to the decoder of `Op`: the line is marked
-   in `plain`, and nothing is said of it here. So it accepts no line that the decoder refuses, and where both
-   understand a line, they agree.
+   any order. It leaves any other line to the decoder of `Op`, and marks it in `plain`: one with unknown or
+   repeated fields, escapes, text beyond ASCII, numbers of over 18 digits, over 60 levels of nesting, or
+   damage. So it accepts no line that the decoder refuses, and where both understand a line, they agree.
 2. `f`, `key` and `node` are told apart by their bytes.
 3. A value is an integer or null, a pair of such, or any other, which stays in its line until someone asks.
 
@@ -126,7 +125,9 @@ def _scan(
                 end = -1
                 break
             field = _field(data, begin + 1, name_end - 1)
-            if field == _VALUE:
+            if field == _UNKNOWN or seen & 1 << field:
+                end = -1
+            elif field == _VALUE:
                 end, kind[line], first[line], second[line] = _value(data, value)
             elif field in (_INDEX, _TIME, _PROCESS, _VERSION):
                 end, integer = _number(data, value, field)
@@ -154,10 +155,8 @@ def _scan(
                 end = _string_end(data, value)
                 if end >= 0:
                     node[line] = _intern(data, value, end, nodes)
-            elif field == _ERROR:
-                end = _string_end(data, value)
             else:
-                end = _value_end(data, value)
+                end = _string_end(data, value)
             seen |= 1 << field
             # What stands behind it: another field, or the end.
             if end >= 0:

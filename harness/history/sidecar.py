@@ -51,13 +51,13 @@ def checksum(data: bytes) -> tuple[int, int]:
 
 
 def load(history: Path, warnings: list[str]) -> Events | None:
-    """The events, if there is a copy that can be believed. Raises OSError if there is no history."""
-    lines = _checksum_of(history)
+    """Return the events if there is a valid copy. Raises OSError if it has no history beside it."""
     path = path_of(history)
     try:
         data = path.read_bytes()
     except OSError:
         return None
+    lines = _checksum_of(history)
     try:
         events = _decoded(data, lines, history)
     except (_Unbelievable, KeyError, ValueError) as error:

@@ -7,7 +7,7 @@ line that is no event is a `BrokenHistory`. A history that was read before has i
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import overload
@@ -22,6 +22,11 @@ _SCAN_BYTES = 4 << 20
 """From this size on the kernel is worth its loading time."""
 _PATIENCE = 2000
 """So many rows are decoded one by one before all are."""
+
+Inspect = Callable[[bytes, int], None]
+"""Is given lines, and the number of the first, before they are decoded. It raises to refuse them.
+
+It does not see the lines that `harness.history.lines` understands."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,18 +95,22 @@ class Rows(Sequence[Op]):
         return rows
 
 
-def parse(path: Path, data: bytes, warnings: list[str]) -> Events:
-    """The events of a file's content."""
+def parse(path: Path, data: bytes, warnings: list[str], inspect: Inspect | None = None) -> Events:
+    """Return the events of a file's content."""
     body = data[: data.rfind(b"\n") + 1]
     torn = data[len(body) :]
     if torn:
+        if inspect is not None:
+            inspect(torn, body.count(b"\n") + 1)
         try:
             decode(torn)
             body = data + b"\n"
         except NotAnEvent:
             warnings.append(cut_short(path, body.count(b"\n") + 1, len(torn)))
-    events = _scanned(path, body) if len(body) >= _SCAN_BYTES else None
+    events = _scanned(path, body, inspect) if len(body) >= _SCAN_BYTES else None
     if events is None:
+        if inspect is not None:
+            inspect(body, 1)
         rows = _decoded(path, body)
         index = np.fromiter([op.index for op in rows], np.int64, len(rows))
         newlines = np.flatnonzero(np.frombuffer(body, np.uint8) == ord("\n"))
@@ -140,7 +149,7 @@ def _event(path: Path, number: int, line: bytes) -> Op:
         raise BrokenHistory(path, number, str(error)) from error
 
 
-def _scanned(path: Path, body: bytes) -> Events | None:
+def _scanned(path: Path, body: bytes, inspect: Inspect | None = None) -> Events | None:
     """The events without their rows; None if too many lines are of a kind that the kernel leaves alone."""
     from splitbrain.harness.history import (
         lines,  # numba takes longer to import than a small history to decode
@@ -153,7 +162,10 @@ def _scanned(path: Path, body: bytes) -> Events | None:
     fs, keys, nodes = (Codes({name: code for code, name in enumerate(of)}) for of in names)
     values = Values(scanned.kind, scanned.first, scanned.second)
     for at in odd:
-        op = _event(path, at + 1, body[scanned.start[at] : scanned.start[at + 1] - 1])
+        line = body[scanned.start[at] : scanned.start[at + 1] - 1]
+        if inspect is not None:
+            inspect(line, at + 1)
+        op = _event(path, at + 1, line)
         scanned.number[at], scanned.time[at], scanned.type[at] = op.index, op.time, TYPE_CODES[op.type]
         scanned.process[at] = process_code(op.process)
         scanned.f[at], scanned.key[at], scanned.node[at] = fs[op.f], keys[op.key], nodes[op.node]

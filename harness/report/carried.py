@@ -12,18 +12,20 @@ import base64
 import gzip
 import io
 import re
+import shutil
 import tarfile
+import zlib
 from pathlib import Path
 
-from splitbrain.harness import protocol
+from splitbrain.harness import limits, protocol
+from splitbrain.harness.history import files
 from splitbrain.harness.store import ADAPTER, WORKLOAD
 
 FILES = ("test.json", "verdicts.json", ADAPTER, WORKLOAD, "history.jsonl", protocol.FILE)
 
 PACKED_MAX = 16 << 20
 """Bytes: trackers of bugs take files of 25 MB."""
-_UNPACKED_MAX = 1 << 30
-"""Bytes, of one file: no history that was packed into so little is as long."""
+_ENTRIES_MAX = 1000
 
 
 class NothingCarried(Exception):
@@ -49,19 +51,25 @@ def pack(directory: Path) -> str:
 
 
 def unpack(page: Path, directory: Path) -> None:
-    """Write what the page carries into the folder. Raises NothingCarried; OSError."""
-    found = re.search(rb'<script type="text/plain" id="run">([A-Za-z0-9+/=]*)</script>', page.read_bytes())
+    """Write the page's run into the directory. Raises NothingCarried, LimitExceeded, OSError."""
+    found = re.search(rb'<script type="text/plain" id="run">([A-Za-z0-9+/=]*)</script>', files.load(page))
     if found is None:
         raise NothingCarried("this is no report of a run, or one of an older splitbrain")
     if not found[1]:
         raise NothingCarried("the run was too long for its page: ask for its folder in the store")
     try:
-        with tarfile.open(fileobj=io.BytesIO(base64.b64decode(found[1])), mode="r:gz") as archive:
-            for entry in archive:
-                if entry.size > _UNPACKED_MAX:
-                    raise NothingCarried(f"{entry.name} in it is larger than any history")
-                data = archive.extractfile(entry) if entry.name in FILES else None
+        packed = base64.b64decode(found[1])
+        content = io.BufferedReader(files.Unpacked(io.BytesIO(packed), page))
+        with tarfile.open(fileobj=content, mode="r|", bufsize=1 << 20) as archive:
+            size = 0
+            for count, entry in enumerate(archive):
+                size += entry.size
+                limits.check_unpacked(size, len(packed), page)  # before any of it reaches the disk
+                if count >= _ENTRIES_MAX:
+                    raise NothingCarried("what it carries is damaged: it has more files than a run")
+                data = archive.extractfile(entry) if entry.name in FILES and entry.isfile() else None
                 if data is not None:
-                    (directory / entry.name).write_bytes(data.read())
-    except (tarfile.TarError, EOFError, ValueError, gzip.BadGzipFile) as error:
+                    with (directory / entry.name).open("wb") as file:
+                        shutil.copyfileobj(data, file)
+    except (tarfile.TarError, EOFError, ValueError, RecursionError, gzip.BadGzipFile, zlib.error) as error:
         raise NothingCarried(f"what it carries is damaged: {error}") from error

@@ -177,11 +177,9 @@ def test_order_is_not_looked_at_if_no_promise_needs_it(analysed: Analyse, one_by
     assert analysed(LISTS, stale, "strict-serializable").valid == "invalid"
 
 
-def test_a_value_that_nobody_wrote_to_a_register_counts_only_if_asked_for(
-    analysed: Analyse, at_once: Make
-) -> None:
+def test_a_value_that_nobody_wrote_to_a_register_is_an_anomaly(analysed: Analyse, at_once: Make) -> None:
     rows = at_once("wx1", "rx2 ry_", "rx1")
-    assert analysed(REGISTERS, rows).valid == "valid"
+    assert analysed(REGISTERS, rows).valid == "invalid"
     assert analysed(REGISTERS, rows, anomalies=("garbage-read",)).valid == "invalid"
 
 

@@ -252,6 +252,7 @@ def test_an_impossible_history_is_told_with_its_line(
 ) -> None:
     file = tmp_path / "history.jsonl"
     file.write_text("".join(LINE % one for one in lines))
+    (tmp_path / "test.json").write_text('{"world": "sim", "workload": "append"}')  # a run keeps all rules
     with pytest.raises(BrokenHistory, match=why) as caught:
         reader.read(file)
     assert caught.value.line == line

@@ -1,5 +1,6 @@
 """EDN: what Jepsen writes is read, and what we write is read back."""
 
+import json
 import math
 from typing import Any
 
@@ -106,3 +107,61 @@ values = st.recursive(
 @given(values)
 def test_what_is_written_is_read_back(value: Any) -> None:
     assert read(edn.dumps(value)) == [value]
+
+
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [
+        (r"\u0041", "A"),
+        (r"[\a\b \( \formfeed \o101]", ["a", "b", "(", "\f", "A"]),
+        (r'"\u0041\ud83d\ude00"', "A😀"),
+        (
+            "[a#b a:b a'b größe my.ns/name / - +a]",
+            ["a#b", "a:b", "a'b", "größe", "my.ns/name", "/", "-", "+a"],
+        ),
+        ("#:a{:b 1, :c/d 2, :_/e 3, 4 5}", {":a/b": 1, ":c/d": 2, ":e": 3, 4: 5}),
+        ("#:a {:b {:c 1}}", {":a/b": {":c": 1}}),
+        ("[+1 -0 1M 1e2 12345678901234567890N]", [1, 0, 1.0, 100.0, 12345678901234567890]),
+        ('#uuid "F81D4FAE-7DEC-11D0-A765-00A0C91E6BF6"', "f81d4fae-7dec-11d0-a765-00a0c91e6bf6"),
+        ("[#_ #a/b 1 #a/b #_ 2 3 #_foo 4]", [3, 4]),
+        (r'#"\d+"', r"\d+"),
+        ('#{a "a"}', ["a", "a"]),
+    ],
+)
+def test_the_reader_follows_the_specification(text, value):
+    assert read(text) == [value]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        *("007", "-1a", ".5", "1.5.2", "a/b/c", "/a", "'a", "#", "#1", "^:meta a", "1/0", "١"),
+        *("\\ ", r"\abc", r"\u00", r"\ud800", r'"\q"', r'"\ud800"'),
+        *("#_", "[1 #_]", "#a/b", "[#a/b]", "{:a 1 :a 2}", "{[1] 1 [1] 2}", "#{1 1}"),
+    ],
+)
+def test_the_reader_refuses_what_the_specification_forbids(text):
+    with pytest.raises(edn.EdnError):
+        read(text)
+
+
+@pytest.mark.parametrize(
+    "text", ["::1", ":", ":1", ":a b", ":/", ":/a", ":a/", ":a/b/c", ":a:", ":a\\b", ":a@b"]
+)
+def test_a_string_that_is_no_legal_keyword_is_written_as_a_string(text):
+    assert edn.dumps(text) == json.dumps(text)
+    assert read(edn.dumps(text)) == [text]
+
+
+def test_an_integer_beyond_64_bits_is_written_with_its_suffix():
+    assert edn.dumps([2**63 - 1, 2**63, ":a/b"]) == f"[{2**63 - 1} {2**63}N :a/b]"
+
+
+def test_enclosing_vectors_may_follow_each_other_and_be_discarded():
+    assert list(edn.loads("[1] #_[2 [3]]\n(4)", enclosed=True)) == [(1, 1), (2, 4)]
+
+
+@pytest.mark.parametrize("text", ["[" * 300 + "]" * 300, "[" * 100_000, "9" * 5000, "0x" + "f" * 5000])
+def test_a_typed_value_that_is_too_large_is_an_error(text):
+    with pytest.raises(edn.TooLarge):
+        edn.value(text)

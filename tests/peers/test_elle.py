@@ -180,9 +180,10 @@ REGISTERS = {
     ),
     # Valid, unless `wfr-keys?` is asked for: who reads y = 1 and writes y = 2 has put 2 after 1.
     "writes follow reads": Case(concurrent("ry1 wx1 wy2", "rx1 ry1"), {"serializable": "G-single-item"}),
-    # Invalid, if `linearizable-keys?` is asked for: nobody wrote 2.
+    # Elle finds it only with `linearizable-keys?` (jepsen-io/elle#8): no transaction wrote 2.
     "a value from nowhere": Case(
-        by_processes("0: wx1, 0: rx2, 0: rx1"), {STRICT: "-", "garbage-read": "garbage-read"}
+        by_processes("0: wx1, 0: rx2, 0: rx1"),
+        {STRICT: "G-single-item-process", "garbage-read": "garbage-read"},
     ),
     # Unknown: one transaction read of the other all the same.
     "G1b alone": Case(concurrent("wx1 wx2", "rx1"), {"G0": "-"}),

@@ -1,0 +1,62 @@
+"""The command-line options for reading histories, shared by `check`, `export` and `elle-py`."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Collection
+
+from splitbrain.harness import limits
+from splitbrain.harness.history.records import ReadOptions
+from splitbrain.harness.history.roles import ROLES
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the options. The caller applies `--limit` with `limits.adjusted(arguments.limit)`."""
+    add = parser.add_argument_group("reading histories (docs/histories.md)").add_argument
+    add("--keyed", action="store_true", help="values are [key value] tuples of jepsen.independent")
+    add(
+        "--field",
+        action="append",
+        default=[],
+        type=_field,
+        metavar="FIELD=NAME",
+        help=f"the file calls a field NAME, as in --field=value=result. Fields: {', '.join(ROLES)}",
+    )
+    add("--ignore-field", action="append", default=[], metavar="NAME", help="ignore a field of the file")
+    add(
+        "--function",
+        action="append",
+        default=[],
+        type=_pair,
+        metavar="FUNCTION=NAME",
+        help="the file calls a function NAME, as in --function=read=lookup or --function=write=1",
+    )
+    add("--limit", action="append", default=[], metavar="NAME=VALUE", help=limits.OPTION_HELP)
+
+
+def read_options(arguments: argparse.Namespace, model_functions: Collection[str] = ()) -> ReadOptions:
+    """Return the options that `add_arguments` added."""
+    fields: dict[str, list[str]] = {}
+    for role, name in arguments.field:
+        fields.setdefault(role, []).append(name)
+    return ReadOptions(
+        keyed=arguments.keyed,
+        fields=fields,
+        ignored=arguments.ignore_field,
+        functions={theirs: ours for ours, theirs in arguments.function},
+        model_functions=model_functions,
+    )
+
+
+def _pair(text: str) -> tuple[str, str]:
+    ours, _, theirs = text.partition("=")
+    if not ours or not theirs:
+        raise argparse.ArgumentTypeError(f"{text!r}: give splitbrain's name, '=' and the name in the file")
+    return ours, theirs
+
+
+def _field(text: str) -> tuple[str, str]:
+    role, name = _pair(text)
+    if role not in ROLES:
+        raise argparse.ArgumentTypeError(f"{text!r}: the name before '=' is one of {', '.join(ROLES)}")
+    return role, name

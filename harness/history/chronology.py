@@ -1,0 +1,104 @@
+"""Puts the events of a foreign file into real-time order (rules 1 and 2 of `harness.history.events`)."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+
+from splitbrain.harness.history import NEMESIS, edn
+from splitbrain.harness.history.op import TYPE_CODES
+from splitbrain.harness.history.order import by_time
+from splitbrain.harness.history.records import brief
+from splitbrain.harness.history.table import Table
+
+_REMEDY = "sort the lines, or pass --field=time=index or --ignore-field=index"
+
+
+def check_indices(table: Table, indices: list[Any]) -> None:
+    """Raise BrokenHistory if the file's indices contradict the order of its lines, and no times decide."""
+    known = [index for index in indices if index is not None and index != -1]
+    if set(map(type, known)) <= {int} and all(map(int.__lt__, known, known[1:])):
+        skipped = known[-1] - known[0] + 1 - len(known) if len(known) == len(indices) else 0
+        if skipped:
+            table.warn(f"the indices skip {brief(skipped)} numbers: events may be missing")
+        return
+    if None not in table.time and len(set(table.time)) > 1:
+        return
+    last: dict[int, float] = {}
+    previous: float = -np.inf
+    descent = None
+    for at, (index, process) in enumerate(zip(indices, _process_codes(table), strict=True)):
+        if index is None or index == -1:
+            continue
+        if isinstance(index, str) and index.isascii() and index.isdecimal() and len(index) < 20:
+            index = indices[at] = int(index)
+        if not isinstance(index, int | float):
+            raise table.broken(at, f"the index {brief(index)} is no number: pass --ignore-field=index")
+        if index <= last.get(process, -np.inf):
+            raise table.broken(at, f"index {brief(index)} follows index {brief(last[process])}: {_REMEDY}")
+        if descent is None and index <= previous:
+            descent = at, f"index {brief(index)} follows index {brief(previous)}: {_REMEDY}"
+        last[process] = previous = index
+    if descent is not None:
+        numbers = [index for index in indices if index is not None and index != -1]
+        if len(set(numbers)) == len(numbers):  # they may be the true order, or a range per client
+            raise table.broken(*descent)
+        table.warn("each process counts its own indices, so they do not order the events")
+
+
+def put_in_order(table: Table) -> None:
+    """Fill in missing times, and sort by time if times go back. Raises BrokenHistory."""
+    untimed = table.time.count(None)
+    if untimed:
+        last = 0
+        for at, time in enumerate(table.time):
+            table.time[at] = last = last if time is None else time
+        table.warn(f"{untimed} of {len(table)} events have no time; their order is that of the lines")
+    times = np.array(table.time, np.int64)
+    backward = int(np.count_nonzero(np.diff(times) < 0))
+    if not backward and not table.by_time:
+        return
+    process = _process_codes(table)
+    types = np.array([TYPE_CODES[type_] for type_ in table.type], np.int8)
+    if table.by_time:  # whole operations, among which only those of the nemesis may overlap
+        process = [-1 - at if table.process[at] == NEMESIS else code for at, code in enumerate(process)]
+    order = [] if untimed else by_time(times, np.array(process, np.int64), types).tolist()
+    if order:
+        if not table.by_time:
+            table.warn(f"times go back at {backward} events; the times decide")
+        table.select(order)
+        table.by_time = True
+        return
+    _check_lines(table, process)
+    table.time = [0] * len(table)
+    table.warn(
+        "times go back, and some are missing, or a single process's own go back: they are left out, and the "
+        "order of the lines decides"
+    )
+
+
+def _process_codes(table: Table) -> list[int]:
+    codes: dict[Any, int] = {}
+    return [
+        codes.setdefault(one if type(one) in (int, str) else (edn.dumps(one),), len(codes))
+        for one in table.process
+    ]
+
+
+def _check_lines(table: Table, processes: list[int]) -> None:
+    """Raise BrokenHistory if an operation precedes another by the lines, and follows it by the times."""
+    latest = 0  # the latest start among the operations that have ended
+    begun: dict[int, tuple[int, int]] = {}
+    for at, process in enumerate(processes):
+        if table.type[at] == "invoke":
+            begun[process] = table.time[at], latest
+        elif process in begun:
+            start, before = begun.pop(process)
+            if table.time[at] < before:
+                why = (
+                    "the times and the order of the lines contradict each other here, and the times of one "
+                    "process go back: sort the lines, or leave the times out (--ignore-field=time)"
+                )
+                raise table.broken(at, why)
+            latest = max(latest, start)

@@ -1,0 +1,139 @@
+"""Parses CSV with a header row. The separator is a comma, a semicolon, a tab or a bar."""
+
+from __future__ import annotations
+
+import csv
+import io
+import math
+import re
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from splitbrain.harness import limits
+from splitbrain.harness.history import BrokenHistory, edn, edn_text, json_text
+from splitbrain.harness.history.records import ReadOptions, Records, brief
+from splitbrain.harness.history.roles import is_header
+
+SEPARATORS = ",;\t|"
+
+_CONSTANTS = {"": None, "null": None, "nil": None, "none": None, "true": True, "false": False}
+_NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?")
+_PYTHON = re.compile(r"""'([^'"\\]*)'|"[^"]*"|\b(None|True|False)\b""")
+_RULE = re.compile(r"[-:=+ ]*")
+
+
+def separator_of(line: str, options: ReadOptions) -> str | None:
+    """Return the separator if the line is the header of a history."""
+    if len(line) > 1 << 16:
+        return None
+    for separator in sorted(SEPARATORS, key=line.count, reverse=True):
+        if is_header([cell.strip(" \"'\r#") for cell in line.split(separator)], options):
+            return separator
+    return None
+
+
+def parse(path: Path, text: str, separator: str) -> Records:
+    """Return the rows under the header, which is the first line that is not blank. Raises BrokenHistory."""
+    records = Records(path, [], [], untyped=True)
+    line, line_feeds = 0, text.count("\n")
+
+    def lines() -> Iterator[str]:
+        # A comment is recognised only between rows: a quoted cell may span lines.
+        for one in io.StringIO(text, newline=None):
+            is_comment = header and rows.line_num == line and one.lstrip().startswith(("#", "//"))
+            yield "\n" if is_comment and one.count(separator) < len(header) - 1 else one
+
+    header: list[str] = []
+    names: list[str] = []
+    rows = csv.reader(lines(), delimiter=separator, skipinitialspace=True, strict=True)
+    field_size_limit = csv.field_size_limit(min(limits.LINE.value, 2**31 - 1))
+    try:
+        for row in rows:
+            start, line = line + 1, rows.line_num
+            if _RULE.fullmatch("".join(row)) or row == header:  # joined files repeat the header
+                continue
+            if not header:
+                header, names = row, _names(path, start, row)
+                continue
+            if len(row) != len(names):
+                row = _fitted(path, start, row, len(names), is_unfinished=line > line_feeds)
+            records.lines.append(start)
+            records.maps.append(dict(zip(names, row, strict=True)))
+    except csv.Error as error:
+        raise BrokenHistory(path, line + 1, f"not CSV: {error}") from error
+    finally:
+        csv.field_size_limit(field_size_limit)
+    return records
+
+
+def _names(path: Path, line: int, header: list[str]) -> list[str]:
+    names = [cell.strip(" '#") or f"column {number}" for number, cell in enumerate(header, 1)]
+    if len(set(names)) < len(names):
+        twice = next(name for name in names if names.count(name) > 1)
+        raise BrokenHistory(path, line, f"two columns are named {brief(twice)}: rename one")
+    return names
+
+
+def _fitted(path: Path, line: int, row: list[str], width: int, is_unfinished: bool) -> list[str]:
+    """Add or remove the empty cells at the end of a row, which editors and spreadsheets do too."""
+    if "".join(row[width:]).strip():
+        why = f"{len(row)} cells under {width} columns: quote a value that contains the separator"
+        raise BrokenHistory(path, line, why)
+    if len(row) < width and is_unfinished:
+        why = f"{len(row)} cells under {width} columns: the last line is cut short; complete or delete it"
+        raise BrokenHistory(path, line, why)
+    return (row + [""] * width)[:width]
+
+
+def cell_value(cell: str, place: str) -> Any:
+    """Convert a cell to nothing, a boolean, a number, a collection in JSON, EDN or Python, or a string.
+
+    Raises ValueError for a damaged collection, and LimitExceeded.
+    """
+    text = cell.strip()
+    if len(text) <= 5 and text.lower() in _CONSTANTS:
+        return _CONSTANTS[text.lower()]
+    number = _NUMBER.fullmatch(text)
+    if number:
+        limits.NUMBER.check(len(text), place)
+        if not number[1] and not number[2]:
+            return int(text)
+        return float(text) if math.isfinite(float(text)) else text  # "12e45678" is a hexadecimal identifier
+    if not text.startswith(("[", "(", "{", "#{", '"')):
+        return text
+    return _collection(text, place)
+
+
+def _collection(text: str, place: str) -> Any:
+    data = text.encode()
+    try:
+        json_text.check_limits(Path(), data)
+    except limits.LimitExceeded as error:
+        raise limits.LimitExceeded(place, error.limit) from None
+    for candidate in (data, _PYTHON.sub(partial(_translate, null="null"), text)):
+        try:
+            return msgspec.json.decode(candidate)
+        except (msgspec.MsgspecError, RecursionError):
+            pass
+    try:
+        forms = [
+            form for _, form in edn_text.elements(_PYTHON.sub(partial(_translate, null="nil"), text), place)
+        ]
+    except edn.EdnError as error:
+        if error.at_end and text[0] != '"':
+            raise ValueError(
+                f"{brief(text)} is never closed: quote a value that contains the separator"
+            ) from None
+        return text
+    return forms[0] if len(forms) == 1 else text
+
+
+def _translate(match: re.Match[str], null: str) -> str:
+    """Translate a string or a constant of Python, which pandas and the csv module write."""
+    if match[2]:
+        return null if match[2] == "None" else match[2].lower()
+    return match[0] if match[1] is None else f'"{match[1]}"'

@@ -1,0 +1,146 @@
+"""Parses Jepsen's text formats: `history.edn`, and the operations in `history.txt` and `jepsen.log`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from splitbrain.harness import limits
+from splitbrain.harness.history import BrokenHistory, edn
+from splitbrain.harness.history.records import ReadOptions, Records, brief
+from splitbrain.harness.history.roles import unwrap
+
+_TYPE = re.compile(r"[ \t]:(invoke|ok|fail|info)(?!\S)", re.IGNORECASE)
+_BARE_OPERATION = re.compile(r"\s*(\S+)\s+(invoke|ok|fail|info)\s+(?=[A-Za-z]\S*\s+\S)", re.IGNORECASE)
+_PROCESS = re.compile(r"""-?[0-9]+|"[^"]*"|(?!:(?:type|f|value|error)\Z)[^\s()\[\]{}",]+""")
+_SPACED_NAME = re.compile(r"[A-Za-z][\w-]*(?: [\w-]+){1,2}")
+_LOGGER = re.compile(r"(?:jepsen\.[\w.]+:?|\s-|[\]:])\Z")
+_DAMAGED = re.compile(r"(?:^\s*|jepsen\.util:?(?: -)? )[^\s\[({]+(?:\t:?\w+\t|(?<=[0-9]) +:\w+ +:\w)")
+_COMMENT = re.compile(r"\s*(?:#|//|;|\Z)")
+
+
+def elements(
+    text: str, place: str, enclosed: bool = False, map_lines: dict[int, int] | None = None
+) -> Iterator[tuple[int, Any]]:
+    """Run `edn.loads` within the limits. In `place`, "{line}" is the line. Raises EdnError, LimitExceeded."""
+    depth, digits = limits.NESTING.default, limits.NUMBER.default
+    try:
+        yield from edn.loads(text, enclosed, depth_max=depth, digits_max=digits, map_lines=map_lines)
+    except edn.TooLarge as error:
+        limit = limits.NESTING if error.what == "depth" else limits.NUMBER
+        raise limits.LimitExceeded(str(error.line).join(place.rsplit("{line}", 1)), limit) from None
+
+
+def parse(path: Path, text: str, enclosed: bool, options: ReadOptions) -> Records:
+    """Return the maps of EDN text. `enclosed`: they are in a vector or a list.
+
+    Raises BrokenHistory, LimitExceeded.
+    """
+    records = Records(path, [], [])
+    place = f"{path}:{{line}}"
+    try:
+        for line, element in elements(text, place, enclosed):
+            records.lines.append(line)
+            records.maps.append(element)
+    except edn.EdnError as error:
+        is_torn = error.at_end and error.line == text.count("\n") + 1
+        if enclosed or not is_torn or not records.maps:
+            raise BrokenHistory(path, error.line, f"not EDN: {error.why}") from error
+        records.notes.append(
+            f"{path}:{error.line}: the last form is cut short ({error.why}); the history ends before it"
+        )
+    if len(records.maps) == 1 and unwrap(path, records.maps[0], options, []) is not None:
+        map_lines: dict[int, int] = {}
+        line, document = next(elements(text, place, enclosed, map_lines))
+        records.maps = unwrap(path, document, options, records.notes) or []
+        records.lines = [map_lines.get(id(one), line) for one in records.maps]
+    return records
+
+
+def is_log(text: str) -> bool:
+    """Return whether the text has a line with an operation, as Jepsen logs it."""
+    return any(map(_split, text.split("\n")))
+
+
+def parse_log(path: Path, text: str) -> Records:
+    """Return the operations in a log. Other lines are counted in a note.
+
+    Raises BrokenHistory, LimitExceeded.
+    """
+    records = Records(path, [], [])
+    skipped: list[int] = []
+    parsed: dict[str, tuple[Any, Any, str | None]] = {}
+    lines = text.split("\n")
+    for number, line in enumerate(lines, 1):
+        if _COMMENT.match(line):
+            continue
+        parts = _split(line)
+        if parts is None:
+            if _DAMAGED.search(line, 0, 500):
+                raise BrokenHistory(path, number, f"not an operation: {brief(line)}")
+            skipped.append(number)
+            continue
+        process, type_, rest = parts
+        try:
+            f, value, error = parsed.get(rest) or parsed.setdefault(rest, _call(rest, f"{path}:{number}"))
+            if error is not None and type_.lower() == "invoke":
+                raise ValueError("text follows the value")
+        except ValueError as wrong:
+            why = wrong.why if isinstance(wrong, edn.EdnError) else wrong
+            raise BrokenHistory(path, number, f"not an operation ({why}): {brief(line)}") from None
+        records.lines.append(number)
+        records.maps.append({"process": process, "type": type_, "f": f, "value": value, "error": error})
+    if skipped:
+        records.notes.append(
+            f"{path}:{skipped[0]}: {len(skipped)} lines are not operations and are skipped; the first is "
+            f"{brief(lines[skipped[0] - 1].strip())}"
+        )
+    return records
+
+
+def _split(line: str) -> tuple[int | str, str, str] | None:
+    """Return the process, the type and the rest of a line with an operation."""
+    match = _TYPE.search(line)
+    if match is None:
+        bare = _BARE_OPERATION.match(line)
+        if bare is None or not (bare[1].isdecimal() or "\t" in bare[0] or bare[2].islower()):
+            return None
+        process, type_, rest = bare[1], bare[2], line[bare.end() :]
+        if type_ == "INFO" and "\t" not in bare[0]:  # a logger's level after a timestamp
+            return None
+    else:
+        head = line[: match.start()].strip()
+        if not head:
+            return None
+        *prefix, process = head.rsplit(None, 1)
+        type_, rest = match[1], line[match.end() :]
+        if prefix and "\t" in match[0] and _SPACED_NAME.fullmatch(head) and not prefix[0].isupper():
+            process = head
+        elif not _PROCESS.fullmatch(process):
+            return None
+        elif prefix and not _LOGGER.search(prefix[0][-80:]):  # Jepsen also logs its analysis, as EDN maps
+            is_certain = process.isdecimal() or process == ":nemesis" or "\t" in match[0]
+            if not is_certain:
+                return None
+    is_number = process.isascii() and process.isdecimal() and len(process) <= limits.NUMBER.default
+    return int(process) if is_number else process, type_, rest
+
+
+def _call(text: str, place: str) -> tuple[Any, Any, str | None]:
+    """Parse a function, a value and an optional error. Raises ValueError, LimitExceeded."""
+    forms = (form for _, form in elements(text, place))
+    missing = object()
+    f, value = next(forms, missing), next(forms, missing)
+    if value is missing:
+        raise ValueError("it needs a function and a value")
+    if value == ":timed-out":
+        return f, None, "timed-out"
+    error = "\t".join(text.strip().split("\t")[2:])
+    if not error:
+        try:
+            error = " ".join(one if isinstance(one, str) else edn.dumps(one) for one in forms)
+        except edn.EdnError:  # errors are printed as plain text
+            error = text.strip()
+    return f, None if value == "null" and '"null"' not in text else value, error or None

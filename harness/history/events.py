@@ -1,0 +1,456 @@
+"""Turns the records of a foreign file into a `History`.
+
+Rules
+-----
+1. The order of the lines is the real-time order. If times go back, but no process's own times do, the times
+   decide (`harness.history.order`). Otherwise the times are left out, and it is an error if they contradict
+   the lines.
+2. A missing time repeats the previous one. Indices are assigned anew; the file's may count per process.
+3. The nemesis is the process "nemesis", or any other named one whose events are all `info`. Named clients get
+   numbers. If no event has a process, a completion belongs to the open operation with its function and value.
+4. If there are no invocations, each operation began when its process's previous one ended. That is earlier
+   than the truth, so no operation is wrongly ordered before it.
+5. A completion may omit its function and key. An operation without a function is a transaction ("txn").
+6. Values are the `[key value]` tuples of jepsen.independent if `keyed` says so, or if reads are invoked with
+   `[key nil]` and all other values are pairs. A cas may also be `[key old new]`.
+7. A process that continues after an `info` gets a new number.
+8. A cas or an acquire that ends `ok` with `false` has failed. For a write, `false` may mean "refused" or "no
+   previous value", so it becomes `info`.
+
+`History.warnings` reports each assumption.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from difflib import get_close_matches
+from itertools import compress
+from typing import Any
+
+import numpy as np
+
+from splitbrain.harness.history import NEMESIS, History, Op, edn, operations
+from splitbrain.harness.history.chronology import check_indices, put_in_order
+from splitbrain.harness.history.op import TYPE_CODES
+from splitbrain.harness.history.records import ReadOptions, Records, brief, listed
+from splitbrain.harness.history.roles import EVENT, TYPES, Fields, is_record, word
+from splitbrain.harness.history.table import (
+    READS,
+    Table,
+    function_names,
+    is_kv,
+    synonyms,
+    texts,
+    timestamps,
+    typed,
+)
+
+WRITES = frozenset({"write", "cas", "add", "append", "enqueue", "push", "insert", "put"})
+"""Functions whose completion may state the written value."""
+TRIES = frozenset({"cas", "acquire"})
+"""Functions that have failed if they end with `false`."""
+DOUBTED = (WRITES | {"release"}) - TRIES - {"add"}
+"""Functions for which `false` is ambiguous. For an add it means that the set already had the element."""
+
+_MICRO = frozenset({"r", "w", "append", "read", "write"})
+_INT64 = np.iinfo(np.int64)
+
+
+def history_of(records: Records, options: ReadOptions) -> History:
+    """Interpret the records. Raises BrokenHistory, LimitExceeded."""
+    _check_maps(records, options)
+    if not records.maps:
+        return History([], source=records.path, warnings=records.notes)
+    operations.pair_events(records)
+    operations.flatten(records, options)
+    fields = Fields(records, options)
+    table = operations.table_of(fields) if operations.are_operations(fields) else _table_of(fields)
+    records.maps = records.maps if fields.unused else []  # frees most of the memory
+    put_in_order(table)
+    _number_processes(table)
+    _add_invocations(table)
+    invocation = _invocations(table)
+    _fill_in(table, invocation, options)
+    clients = [process != NEMESIS for process in table.process]
+    events = compress(zip(table.type, table.f, table.value, strict=True), clients)
+    table.warnings += fields.review(list(compress(table.source, clients)), events)
+    if options.keyed or _has_tuples(table, clients):
+        _split_tuples(table, invocation)
+    _read_refusals(table, invocation)
+    _renumber_after_info(table)
+    return History(
+        _ops(table),
+        source=table.path,
+        warnings=table.warnings + records.notes,
+        lines=table.line,
+        by_time=table.by_time,
+    )
+
+
+def _check_maps(records: Records, options: ReadOptions) -> None:
+    """Refuse values that are no maps, and skip a first or last map that describes the file."""
+    maps = records.maps
+    if not set(map(type, maps)) <= {dict}:
+        at = next(at for at, one in enumerate(maps) if type(one) is not dict)
+        what = "a map with repeated keys" if isinstance(maps[at], edn.Pairs) else brief(maps[at])
+        raise records.broken(at, f"an event is a map of fields, not {what}")
+    for edge, neighbour in ((0, 1), (-1, -2)):
+        if len(maps) > 2 and not records.untyped and is_record(maps[neighbour], options):
+            shared = maps[edge].keys() & maps[neighbour].keys()
+            if maps[edge] and len(shared) < 2 and not is_record(maps[edge], options):
+                line, names = records.lines.pop(edge), listed(maps.pop(edge))
+                records.notes.append(f"{records.path}:{line}: not an event, and skipped: a map of {names}")
+
+
+def _table_of(fields: Fields) -> Table:
+    """Return one event for each record."""
+    records = fields.records
+    type_ = _types(fields)
+    fields.assign(EVENT)
+    f = function_names(fields.column("f"), fields.options, records.broken)
+    warnings: list[str] = []
+    is_text = records.untyped and is_kv(set(f), fields.options)
+    table = Table(
+        path=records.path,
+        line=records.lines,
+        source=list(range(len(type_))),
+        type=type_,
+        process=typed(fields, "process"),
+        f=f,
+        key=typed(fields, "key"),
+        value=(texts if is_text else typed)(fields, "value"),
+        time=timestamps(fields, "time", fields.column("time"), warnings),
+        error=typed(fields, "error"),
+        node=typed(fields, "node"),
+        version=typed(fields, "version"),
+        warnings=warnings,
+    )
+    if is_text:
+        table.value = [
+            "" if value is None and type_ == ("ok" if f == "get" else "invoke") else value
+            for type_, f, value in zip(table.type, table.f, table.value, strict=True)
+        ]
+    for name in fields.matching("exception"):
+        table.error = [
+            error or raised or None for error, raised in zip(table.error, fields.raw(name), strict=True)
+        ]
+        fields.unused.remove(name)
+    if any(table.error):
+        for at, stated in enumerate(fields.column("type")):
+            if table.error[at] and word(stated) == "return":  # it does not say that the call succeeded
+                table.type[at] = "info"
+    if fields.has("index"):
+        check_indices(table, typed(fields, "index"))
+    return table
+
+
+def _types(fields: Fields) -> list[str]:
+    names = fields.matching("type")
+    column = fields.column("type") if fields.has("type") or not names else fields.raw(names[0])
+    if set(map(type, column)) == {str}:
+        known = {one: TYPES[name] for one in set(column) if (name := word(one)) in TYPES}
+        if len(known) == len(set(column)):
+            return list(map(known.__getitem__, column))
+    at, wrong = next((at, one) for at, one in enumerate(column) if word(one) not in TYPES)
+    if wrong in (None, ""):
+        present = listed(fields.records.maps[at]) or "an empty map"
+        raise fields.records.broken(
+            at,
+            f"not an event: it has no type (invoke, ok, fail or info), only {present}; "
+            "pass --field=type=NAME, or --field=start=NAME and --field=end=NAME",
+        )
+    wrong = wrong.removeprefix(":") if isinstance(wrong, str) else wrong
+    meant = "".join(f": {near}?" for near in get_close_matches(str(wrong)[:40].lower(), TYPE_CODES, 1))
+    raise fields.records.broken(
+        at, f"not an event: its type is {brief(wrong)}{meant} (invoke, ok, fail or info)"
+    )
+
+
+# --- Processes -----------------------------------------------------------------------------------------
+
+
+def _number_processes(table: Table) -> None:
+    """Apply rule 3."""
+    process = table.process
+    if set(map(type, process)) != {int} or min(process) < 0:
+        if not set(map(type, process)) <= {int, str, type(None)}:
+            process = [_scalar(one) for one in process]
+        names = {one: _process_name(one) for one in set(process)}
+        process = table.process = list(map(names.__getitem__, process))
+        numbers = [one for one in names.values() if isinstance(one, int)]
+        active = {one for one, type_ in set(zip(process, table.type, strict=True)) if type_ != "info"}
+        named = [one for one in dict.fromkeys(process) if isinstance(one, str) and one in active]
+        named = [one for one in named if one != NEMESIS]
+        if NEMESIS in active:
+            table.warn("the nemesis has events of other types than info; they are read as info")
+            table.type = [
+                "info" if one == NEMESIS else was for one, was in zip(process, table.type, strict=True)
+            ]
+        if None in names.values():
+            _pair_anonymous(table, alone=not numbers and not named)
+        given = {name: number for number, name in enumerate(named, max(numbers, default=-1) + 1)}
+        table.process = [one if isinstance(one, int) else given.get(one, NEMESIS) for one in process]
+        if given:
+            table.warn(
+                f"processes have names; below, {listed(f'{_quoted(a)} is {b}' for a, b in given.items())}"
+            )
+    largest = max((one for one in set(table.process) if one != NEMESIS), default=0)
+    if largest > _INT64.max - len(table):
+        raise table.broken(table.process.index(largest), "the process number does not fit into 64 bits")
+
+
+def _quoted(name: str) -> str:
+    return edn.dumps(name[:24])
+
+
+def _process_name(process: Any) -> int | str | None:
+    if isinstance(process, str):
+        name = process.removeprefix(":")
+        if name.isascii() and name.isdecimal() and len(name) < 19 and name == str(int(name)):
+            return int(name)
+        return NEMESIS if name.lower() == NEMESIS else name
+    return str(process) if process is not None and process < 0 else process
+
+
+def _pair_anonymous(table: Table, alone: bool) -> None:
+    """Give each operation without a process its own. `alone`: no client's event has a process."""
+    has_invocations = "invoke" in table.type
+    open_: dict[tuple[Any, str], list[int]] = {}
+    count = 0
+    for at, process in enumerate(table.process):
+        if process is not None:
+            continue
+        if not alone:
+            raise table.broken(at, "an event without a process, where others have one: it cannot be paired")
+        candidates = open_.setdefault(
+            (table.f[at], _request(table.f[at], table.key[at], table.value[at])), []
+        )
+        if table.type[at] == "invoke" or not has_invocations:
+            table.process[at] = count
+            candidates.append(count)
+            count += 1
+        elif len(candidates) == 1:
+            table.process[at] = candidates.pop()
+        else:
+            why = f"an event without a process, and {len(candidates) or 'no'} operations that it may end"
+            raise table.broken(at, f"{why}; pass --field=process=NAME if another field identifies the client")
+
+
+def _request(f: str | None, key: Any, value: Any) -> str:
+    """Return the part of an event that an invocation and its completion have in common."""
+    value = None if f in READS else as_transaction(value)
+    if is_transaction(value):
+        value = [[f, key, None if f in ("r", "read") else written] for f, key, written in value]
+    return edn.dumps([key, value])
+
+
+def _add_invocations(table: Table) -> None:
+    """Apply rule 4."""
+    if "invoke" in table.type or set(table.process) == {NEMESIS}:
+        return
+    following: dict[int, list[int]] = {}  # the events that are invoked after each event; -1: before all
+    last: dict[int, int] = {}
+    for at, process in enumerate(table.process):
+        if process != NEMESIS:
+            following.setdefault(last.get(process, -1), []).append(at)
+            last[process] = at
+    order: list[int] = []
+    invoked: list[tuple[int, int]] = []
+    for at in range(-1, len(table)):
+        order += [at] * (at >= 0)
+        for begun in following.get(at, ()):
+            invoked.append((len(order), table.time[at] if at >= 0 else 0))
+            order.append(begun)
+    table.select(order)
+    for at, time in invoked:
+        table.type[at], table.time[at], table.error[at], table.version[at] = "invoke", time, None, None
+        if table.f[at] in READS:
+            table.value[at] = None
+    table.warn(
+        "no operation has a start time: each is assumed to start when its process's previous operation ended"
+    )
+
+
+def _invocations(table: Table) -> list[int]:
+    """Return the position of each completion's invocation, and -1 for other events."""
+    found = [-1] * len(table)
+    open_: dict[Any, int] = {}
+    for at, (process, type_) in enumerate(zip(table.process, table.type, strict=True)):
+        if type_ == "invoke":
+            open_[process] = at
+        else:
+            found[at] = open_.pop(process, -1)
+    return found
+
+
+def _renumber_after_info(table: Table) -> None:
+    """Apply rule 7."""
+    crashed = set(compress(table.process, map("info".__eq__, table.type))) - {NEMESIS}
+    if not crashed:
+        return
+    free = max(one for one in set(table.process) if one != NEMESIS) + 1
+    current: dict[int, int] = {}
+    last_type: dict[int, str] = {}
+    count = 0
+    for at, process in enumerate(table.process):
+        if process in crashed:
+            if table.type[at] == "invoke" and last_type.get(process) == "info":
+                current[process], count = free + count, count + 1
+            last_type[process] = table.type[at]
+            table.process[at] = current.get(process, process)
+    if count:
+        table.warn(
+            f"processes continue after operations of unknown outcome ({count}), which may still take effect: "
+            f"they get new process numbers, from {free} on"
+        )
+
+
+# --- Functions, keys and values ------------------------------------------------------------------------
+
+
+def _fill_in(table: Table, invocation: list[int], options: ReadOptions) -> None:
+    """Apply rule 5, and name the functions as the model does."""
+    for column in (table.f, table.key):
+        if 0 < column.count(None) < len(column):
+            for at, begun in enumerate(invocation):
+                if begun >= 0 and column[at] is None:
+                    column[at] = column[begun]
+                elif begun >= 0 and column[begun] is None:
+                    column[begun] = column[at]
+    if None in table.f:
+        table.f = [f or "txn" for f in table.f]
+    renamed = synonyms(set(compress(table.f, map("invoke".__eq__, table.type))), options)
+    if renamed:
+        table.f = [renamed.get(f, f) for f in table.f]
+        table.warn(
+            f"functions are renamed for the model: {listed(f'{a} is {b}' for a, b in renamed.items())}"
+        )
+
+
+def _as_tuple(f: str, value: Any) -> tuple[Any, Any] | None:
+    """Return the key and the value, if the value can be a tuple of jepsen.independent."""
+    if type(value) is not list or not (len(value) == 2 or (len(value) == 3 and f == "cas")):
+        return None
+    return value[0], value[1] if len(value) == 2 else value[1:]
+
+
+def _has_tuples(table: Table, clients: list[bool]) -> bool:
+    """Apply rule 6. If only some writes have tuples, `_split_tuples` refuses the others."""
+    has_reads = False
+    for at in compress(range(len(table)), map(READS.__contains__, table.f)):
+        if table.type[at] == "invoke":
+            match table.value[at]:
+                case [int() | str(), None] if table.key[at] is None:
+                    has_reads = True
+                case _:
+                    return False
+    if not has_reads:
+        return False
+    is_register = not {"write", "put", "cas"}.isdisjoint(table.f)
+    are_tuples = {
+        _as_tuple(table.f[at], table.value[at]) is not None
+        for at in compress(range(len(table)), clients)
+        if (
+            table.type[at] == "ok" and not is_register if table.f[at] in READS else table.type[at] == "invoke"
+        )
+    }
+    if False in are_tuples and not (is_register and True in are_tuples):
+        table.warn(
+            "reads are invoked with [key nil], but other values are no pairs: there is only one object"
+        )
+        return False
+    table.warn("all values are pairs: they are taken as [key value] (--keyed)")
+    return True
+
+
+def _split_tuples(table: Table, invocation: list[int]) -> None:
+    """Move the keys of tuples to their column. One of an operation's two events may lack the tuple."""
+    failed = {begun for begun, type_ in zip(invocation, table.type, strict=True) if type_ == "fail"}
+    for at, value in enumerate(table.value):
+        if table.key[at] is not None or table.process[at] == NEMESIS:
+            continue
+        pair, begun = _as_tuple(table.f[at], value), invocation[at]
+        if pair is not None and (begun < 0 or table.type[at] == "ok" or table.key[begun] in (None, pair[0])):
+            table.key[at], table.value[at] = pair
+            if begun >= 0 and table.key[begun] is None:
+                table.key[begun] = pair[0]
+        elif begun >= 0 and (table.type[at] != "ok" or _is_bare_result(table, at, begun)):
+            table.key[at] = table.key[begun]
+        elif begun >= 0 or (value is not None and at not in failed):
+            raise table.broken(at, f"not a [key value] tuple: {edn.dumps(value)}"[:120])
+
+
+def _is_bare_result(table: Table, completion: int, invocation: int) -> bool:
+    """Return whether a completion can only be a result for its invocation's key."""
+    return table.key[invocation] is not None and not isinstance(table.value[completion], list)
+
+
+def _read_refusals(table: Table, invocation: list[int]) -> None:
+    """Apply rule 8."""
+    if bool not in set(map(type, table.value)):
+        return
+    changed: Counter[str] = Counter()
+    for at, value in enumerate(table.value):
+        is_refusal = value is False and table.type[at] == "ok" and table.f[at] in TRIES | DOUBTED
+        if is_refusal and (invocation[at] < 0 or table.value[invocation[at]] is not False):
+            table.type[at] = "fail" if table.f[at] in TRIES else "info"
+            changed[table.type[at]] += 1
+    if changed["info"]:
+        table.warn(f"{changed['info']} writes ended as ok, and with false: whether they happened is unknown")
+
+
+def is_transaction(value: Any) -> bool:
+    """Return whether the value is [[f key value] ...]."""
+    return isinstance(value, list) and all(
+        isinstance(micro, list) and len(micro) == 3 and isinstance(micro[0], str) and micro[0] in _MICRO
+        for micro in value
+    )
+
+
+def as_transaction(value: Any) -> Any:
+    """Normalise a transaction: plain function names, and a value in every read. Keep any other value."""
+    if type(value) is not list or not value:
+        return value
+    micros = []
+    for micro in value:
+        if not isinstance(micro, list) or not 2 <= len(micro) <= 3 or not isinstance(micro[0], str):
+            return value
+        f = micro[0].removeprefix(":").lower()
+        if f not in _MICRO or (len(micro) == 2 and f[0] != "r"):
+            return value
+        micros.append([f, micro[1], micro[2] if len(micro) == 3 else None])
+    return micros
+
+
+def _scalar(value: Any) -> Any:
+    """Return an identifier as an integer, a string or None. Spreadsheets write 1 as 1.0."""
+    if type(value) is float and value.is_integer():
+        return int(value)
+    return value if value is None or type(value) in (int, str) else edn.dumps(value)
+
+
+def _ops(table: Table) -> list[Op]:
+    def has_only(column: list[Any], *types: type) -> bool:
+        return set(map(type, column)) <= {*types, type(None)}
+
+    key = table.key if has_only(table.key, int, str) else list(map(_scalar, table.key))
+    value = table.value if has_only(table.value, int, str) else list(map(as_transaction, table.value))
+    error, node = (
+        column if has_only(column, str) else [_text(one) for one in column]
+        for column in (table.error, table.node)
+    )
+    names = {one: one and one.removeprefix(":") for one in set(node)}
+    node = list(map(names.__getitem__, node))
+    version = table.version
+    if version.count(None) < len(version):
+        version = [_process_name(_scalar(one)) if one != -1 else None for one in version]
+        for at, one in enumerate(version):
+            if one is not None and not (isinstance(one, int) and one <= _INT64.max):
+                why = f"the version {brief(one)} is no integer from 0 to 2^63: pass --ignore-field=version"
+                raise table.broken(at, why)
+    columns = (table.time, table.type, table.process, table.f, key, value, error, node, version)
+    return list(map(Op, range(len(table)), *columns))
+
+
+def _text(value: Any) -> str | None:
+    return value if value is None or isinstance(value, str) else edn.dumps(value)

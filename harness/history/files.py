@@ -1,0 +1,254 @@
+"""Finds history files and loads their bytes: unpacked, in UTF-8, and within the limits."""
+
+from __future__ import annotations
+
+import codecs
+import gzip
+import io
+import os
+import zlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import IO, Any
+
+import msgspec
+
+from splitbrain.harness import limits
+from splitbrain.harness.history import BrokenHistory
+
+NAMES = (
+    "history.jsonl",
+    *(f"history.{suffix}{packed}" for suffix in ("edn", "json", "csv", "txt") for packed in ("", ".gz")),
+    "history.jsonl.gz",
+    "jepsen.log",
+)
+"""The files that hold the history of a run's directory, in order of preference."""
+
+_CHUNK_BYTES = 1 << 20
+_LINE_ENDS = (b"\n", b"}", b"\r")
+"""A closing brace counts, because a JSON array or an EDN vector may have all events on one line."""
+_GZIP = b"\x1f\x8b"
+_OTHER_FILES = {
+    b"PK\x03\x04": "a zip archive or a spreadsheet: unpack it, or save it as CSV",
+    b"\xfd7zXZ": "compressed by xz: unpack it",
+    b"BZh": "compressed by bzip2: unpack it",
+    b"\x28\xb5\x2f\xfd": "compressed by zstd: unpack it",
+    b"JEPSEN\0": "Jepsen's own store: check history.edn, which is beside it",
+}
+_BYTE_ORDER_MARKS = {
+    codecs.BOM_UTF32_LE: "utf-32",
+    codecs.BOM_UTF32_BE: "utf-32",
+    codecs.BOM_UTF16_LE: "utf-16",
+    codecs.BOM_UTF16_BE: "utf-16",
+}
+
+
+def history_in(directory: Path) -> Path | None:
+    """Return the history file of a run of splitbrain, Jepsen or Maelstrom, if the directory is one."""
+    return next((directory / name for name in NAMES if (directory / name).is_file()), None)
+
+
+def locate(path: Path) -> Path:
+    """Return the history file that a path means. For a directory without one, that file does not exist."""
+    return history_in(path) or path / NAMES[0] if path.is_dir() else path
+
+
+def runs_in(directory: Path) -> list[Path]:
+    """Return the directories of all runs in a directory, which may be a run itself."""
+    found = []
+    for parent, children, _ in os.walk(directory):
+        if history_in(Path(parent)) is not None:
+            found.append(Path(parent))
+            # Jepsen repeats the history there, split by key.
+            children[:] = [child for child in children if child != "independent"]
+    return sorted(found)
+
+
+class _TestRecord(msgspec.Struct):
+    """Fields that every test.json of splitbrain has."""
+
+    world: str
+    workload: str
+
+
+def is_stored_run(file: Path) -> bool:
+    """Return whether the file is the history of a run of splitbrain, in that run's directory."""
+    try:
+        if file.name == NAMES[0]:
+            msgspec.json.decode(file.with_name("test.json").read_bytes(), type=_TestRecord)
+            return True
+    except (OSError, ValueError, RecursionError, msgspec.MsgspecError):
+        pass
+    return False
+
+
+class Unpacked(io.RawIOBase):
+    """The content of a gzip stream. Reading raises LimitExceeded for a decompression bomb."""
+
+    def __init__(self, packed: IO[bytes], place: object) -> None:
+        self._packed = _Counted(packed)
+        self._content = gzip.GzipFile(fileobj=self._packed, mode="rb")
+        self._place = place
+        self._size = 0
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        chunk = self._content.read(min(len(buffer), _CHUNK_BYTES))
+        self._size += len(chunk)
+        limits.check_unpacked(self._size, self._packed.count, self._place)
+        buffer[: len(chunk)] = chunk
+        return len(chunk)
+
+
+class _Counted(io.RawIOBase):
+    """Counts the bytes that are read from a stream, which may be a pipe."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self._file = file
+        self.count = 0
+
+    def read(self, size: int = -1) -> bytes:
+        chunk = self._file.read(size)
+        self.count += len(chunk)
+        return chunk
+
+
+def chunks(path: Path) -> Iterator[bytes]:
+    """Yield the unpacked content of a file. Raises BrokenHistory, LimitExceeded, OSError."""
+    with path.open("rb") as file:
+        source = Unpacked(file, path) if file.peek(2).startswith(_GZIP) else file
+        length, longest = 0, limits.LINE.value
+        try:
+            while chunk := source.read(min(_CHUNK_BYTES, longest)):
+                if length + len(chunk) > longest:
+                    first = min(
+                        (at for end in _LINE_ENDS if (at := chunk.find(end)) >= 0), default=len(chunk)
+                    )
+                    limits.LINE.check(length + first, path)
+                last = _last_line_end(chunk)
+                length = length + len(chunk) if last < 0 else len(chunk) - last - 1
+                yield chunk
+        except (EOFError, gzip.BadGzipFile, zlib.error) as error:
+            raise BrokenHistory(path, 1, f"not gzip, or damaged: {error}") from error
+
+
+def _last_line_end(chunk: bytes) -> int:
+    last = -1
+    for end in _LINE_ENDS:
+        last = max(last, chunk.rfind(end, last + 1))
+    return last
+
+
+def _check_lines(path: Path) -> None:
+    """Enforce the line limit on a plain file. Reads only the last line of each stretch of that length."""
+    start, longest, size = 0, limits.LINE.value, path.stat().st_size
+    with path.open("rb") as file:
+        while size - start > longest:
+            position, last = start + longest + 1, -1
+            while last < 0:
+                if position == start:
+                    raise limits.LimitExceeded(path, limits.LINE)
+                count = min(position - start, 1 << 16)
+                position = file.seek(position - count)
+                last = _last_line_end(file.read(count))
+            start = position + last + 1
+
+
+class _Stream(io.RawIOBase):
+    """The chunks of a file as a stream, without a byte-order mark of UTF-8."""
+
+    def __init__(self, path: Path) -> None:
+        self._chunks = chunks(path)
+        self._rest = memoryview(next(self._chunks, b"").removeprefix(codecs.BOM_UTF8))
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        rest = self._rest or memoryview(next(self._chunks, b""))
+        count = min(len(buffer), len(rest))
+        buffer[:count], self._rest = rest[:count], rest[count:]
+        return count
+
+    def close(self) -> None:
+        self._chunks = iter(())  # finalizes the generator, which closes the file
+        super().close()
+
+
+def opened(path: str | Path) -> io.BufferedReader:
+    """Open a file's unpacked content, after its byte-order mark. This and reading raise as `chunks` does."""
+    path = Path(path)
+    if not is_plain(path):
+        return io.BufferedReader(_Stream(path))
+    _check_lines(path)
+    file = path.open("rb")
+    if file.read(len(codecs.BOM_UTF8)) != codecs.BOM_UTF8:
+        file.seek(0)
+    return file
+
+
+def is_plain(path: Path) -> bool:
+    """Return whether the path is a regular, uncompressed file, which can be read again at any offset."""
+    if not path.is_file():
+        return False
+    with path.open("rb") as file:
+        return file.read(2) != _GZIP
+
+
+def load(path: Path) -> bytes:
+    """Return the unpacked content of a file. Raises BrokenHistory, LimitExceeded, OSError."""
+    if not is_plain(path):
+        return b"".join(chunks(path))
+    _check_lines(path)
+    return path.read_bytes()
+
+
+def as_utf8(path: Path, data: bytes, is_whole: bool = True) -> bytes:
+    """Convert UTF-16 and UTF-32, remove byte-order marks, and end lines with LF or CRLF.
+
+    Raises BrokenHistory for archives and damaged text.
+    """
+    for magic, what in _OTHER_FILES.items():
+        if data.startswith(magic):
+            raise BrokenHistory(path, 1, f"no history, but {what}")
+    if data[257:263] in (b"ustar\0", b"ustar "):
+        raise BrokenHistory(path, 1, "no history, but a tar archive: unpack it")
+    encoding = _wide_encoding(data[:4])
+    if encoding is not None:
+        try:
+            data = codecs.getincrementaldecoder(encoding)().decode(data, is_whole).encode()
+        except UnicodeDecodeError as error:
+            line = data.count(b"\n", 0, error.start) + 1
+            raise BrokenHistory(path, line, f"not {encoding.upper()}: {error.reason}") from error
+    if b"\r" in data and data.count(b"\r") > 2 * data.count(b"\n"):
+        data = data.replace(b"\r\n", b"\n").replace(b"\r", b"\n")
+    if not data.isascii():  # files that were joined have a mark at the start of each part
+        data = data.replace(b"\n" + codecs.BOM_UTF8, b"\n")
+        data = data.removeprefix(codecs.BOM_UTF8).removeprefix(codecs.BOM_UTF8)
+    return data.removesuffix(b"\x1a")  # the end-of-file mark of Windows' `copy`
+
+
+def _wide_encoding(head: bytes) -> str | None:
+    for mark, encoding in _BYTE_ORDER_MARKS.items():
+        if head.startswith(mark):
+            return encoding
+    zeros = bytes(map(bool, head))
+    return {b"\1\0\1\0": "utf-16-le", b"\0\1\0\1": "utf-16-be"}.get(zeros)
+
+
+def decode(path: Path, data: bytes, notes: list[str] | None = None) -> str:
+    """Decode UTF-8. Raises BrokenHistory, unless `notes` is given: then other text is read as Latin-1.
+
+    Spreadsheets and consoles write legacy encodings. Latin-1 keeps different bytes different, so it may
+    garble a message but cannot change a verdict.
+    """
+    try:
+        return data.decode()
+    except UnicodeDecodeError as error:
+        line = data.count(b"\n", 0, error.start) + 1
+        if notes is None or b"\0" in data:
+            raise BrokenHistory(path, line, f"not UTF-8 ({error.reason}): save the file as UTF-8") from error
+        notes.append(f"{path}:{line}: not UTF-8; the file is read as Latin-1")
+        return data.decode("latin-1")

@@ -1,0 +1,169 @@
+"""Parses JSON: lines, consecutive indented objects, or arrays. Comments and trailing commas are allowed."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import numpy as np
+from numpy.typing import NDArray
+
+from splitbrain.harness import limits
+from splitbrain.harness.history import BrokenHistory, files
+from splitbrain.harness.history.records import ReadOptions, Records
+from splitbrain.harness.history.roles import unwrap
+
+_STRING = rb'"[^"\\\n]*+(?:\\.[^"\\\n]*+)*+"'
+_COMMENT = re.compile(rb"(%s)|(?:\#|//|;)[^\n]*|/\*.*?(?:\*/|\Z)|\"[^\n]*" % _STRING, re.DOTALL)
+_TRAILING_COMMA = re.compile(rb"(%s)|(\"[^\n]*)|,(?=\s*+(?:[\]}]|\Z))" % _STRING)
+_LONG_NUMBER = re.compile(rb'"[^"\n]*+"|(?<![0-9])([0-9]{%d})' % (limits.NUMBER.default + 1))
+_NOT_STRUCTURE = bytes(set(range(256)) - set(b'"[]{}:\n'))
+_DIGITS_AS_ZEROS = bytes.maketrans(b"123456789", b"0" * 9)
+_STEP = np.zeros(256, np.int8)
+_STEP[list(b"[{")], _STEP[list(b"]}")] = 1, -1
+_CHUNK_BYTES = 1 << 22
+_decoder = msgspec.json.Decoder()
+
+
+@dataclass(frozen=True, slots=True)
+class _Outline:
+    """The brackets, colons and line feeds outside of strings. The decoder reports no positions."""
+
+    marks: NDArray[np.uint8]
+    depth: NDArray[np.int8]
+    """The number of open brackets after each mark."""
+
+    def objects(self, depth: int) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
+        """Return the line and the number of members of each object at this depth (1: top level)."""
+        level = self.depth == depth
+        starts = np.flatnonzero(level & (self.marks == ord("{")))
+        colons = np.flatnonzero(level & (self.marks == ord(":")))
+        lines = np.searchsorted(np.flatnonzero(self.marks == ord("\n")), starts) + 1
+        return lines, np.diff(np.searchsorted(colons, starts), append=len(colons))
+
+
+def check_limits(path: Path, data: bytes, first_line: int = 1) -> None:
+    """Raise LimitExceeded if JSON text is nested too deeply or has too long a number."""
+    if len(data) > limits.NUMBER.default or data.count(b"[") + data.count(b"{") > limits.NESTING.default:
+        _outline(path, data, first_line)
+
+
+def _outline(path: Path, data: bytes, first_line: int = 1) -> _Outline:
+    """Raises LimitExceeded."""
+    if b"\\" in data:
+        data = data.replace(b"\\\\", b"").replace(b'\\"', b"")
+    if b"0" * (limits.NUMBER.default + 1) in data.translate(_DIGITS_AS_ZEROS):
+        for match in _LONG_NUMBER.finditer(data):
+            if match[1]:
+                line = first_line + data.count(b"\n", 0, match.start())
+                raise limits.LimitExceeded(f"{path}:{line}", limits.NUMBER)
+    all_marks, all_depths = [np.empty(0, np.uint8)], [np.empty(0, np.int8)]
+    depth, quoted, line = 0, 0, first_line
+    for start in range(0, len(data), _CHUNK_BYTES):
+        structure = data[start : start + _CHUNK_BYTES].translate(None, _NOT_STRUCTURE).replace(b'""', b"")
+        marks = np.frombuffer(structure, np.uint8)
+        if quoted or b'"' in structure:
+            quotes = marks == ord('"')
+            inside = (np.cumsum(quotes, dtype=np.int32) + quoted) & 1
+            quoted = int(inside[-1]) if len(inside) else quoted
+            marks = marks[((inside == 0) & ~quotes) | (marks == ord("\n"))]
+        if not len(marks):
+            continue
+        depths = np.cumsum(_STEP[marks], dtype=np.int32) + depth
+        too_deep = depths > limits.NESTING.default
+        if too_deep.any():
+            line += int(np.count_nonzero(marks[: too_deep.argmax()] == ord("\n")))
+            raise limits.LimitExceeded(f"{path}:{line}", limits.NESTING)
+        depth, line = int(depths[-1]), line + structure.count(b"\n")
+        all_marks.append(marks)
+        all_depths.append(depths.clip(-1).astype(np.int8))
+    return _Outline(np.concatenate(all_marks), np.concatenate(all_depths))
+
+
+def parse(path: Path, data: bytes, options: ReadOptions) -> Records:
+    """Return the records of JSON text. Raises BrokenHistory, LimitExceeded."""
+    notes: list[str] = []
+    try:
+        outline, values = _decode(path, data)
+    except (BrokenHistory, limits.LimitExceeded):  # brackets in comments count as nesting
+        outline, values = _decode_leniently(path, data, notes)
+    depth, before = 1, 0
+    if values and set(map(type, values)) == {list}:
+        depth, values = 2, [one for array in values for one in array]
+    elif len(values) == 1 and (inner := unwrap(path, values[0], options, notes)) is not None:
+        depth, before = _place_of(inner, values[0])
+        values = inner
+    lines, members = (column[before : before + len(values)] for column in outline.objects(depth))
+    records = Records(path, values, lines.tolist(), notes)
+    if set(map(type, values)) <= {dict}:
+        repeated = members != np.fromiter(map(len, values), np.int64, len(values))
+        if repeated.any():
+            raise records.broken(int(repeated.argmax()), "an object has the same field twice")
+    else:  # an error follows, which names the line of the object before the stray value
+        objects = np.cumsum([isinstance(one, dict) for one in values])
+        records.lines = np.append(1, lines)[np.minimum(objects, len(lines))].tolist()
+    return records
+
+
+def _decode(path: Path, data: bytes) -> tuple[_Outline, list[Any]]:
+    """Decode all top-level values. Raises BrokenHistory, LimitExceeded."""
+    outline = _outline(path, data)
+    try:
+        return outline, _decoder.decode_lines(data)
+    except RecursionError:  # an unpaired quote hid the brackets from the outline
+        raise limits.LimitExceeded(path, limits.NESTING) from None
+    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+        files.decode(path, data)
+        byte = re.search(r"\(byte (\d+)\)", str(error))
+        exponent = None if byte or "range" not in str(error) else re.search(rb"[0-9][eE]|[0-9]{300}", data)
+        position = int(byte[1]) if byte else exponent.start() if exponent else len(data.rstrip())
+        line = data.count(b"\n", 0, position) + 1
+        why = re.sub(r"^JSON is malformed: | \(byte \d+\)", "", str(error))[:200]
+        previous = data[data.rfind(b"\n", 0, max(0, position - 1)) + 1 : position]
+        if re.fullmatch(rb"\{.*(?<![},\r])\r?\n", previous):
+            line -= 1  # the decoder notices an unfinished line only on the next one
+        raise BrokenHistory(path, line, f"not JSON: {why}") from error
+
+
+def _decode_leniently(path: Path, data: bytes, notes: list[str]) -> tuple[_Outline, list[Any]]:
+    """Decode text with comments, extra commas, or a last line that a killed program left unfinished."""
+
+    def without_comment(match: re.Match[bytes]) -> bytes:
+        is_unclosed = match[0].startswith(b"/*") and not match[0].endswith(b"*/")
+        return match[0] if is_unclosed or match[0].startswith(b'"') else b" " + b"\n" * match[0].count(b"\n")
+
+    if any(mark in data for mark in (b"#", b"//", b";", b"/*")):
+        data = _COMMENT.sub(without_comment, data)
+    if re.search(rb",\s*+(?:[\]}]|\Z)", data):
+        data = _TRAILING_COMMA.sub(rb"\1\2", data)
+    try:
+        return _decode(path, data)
+    except BrokenHistory as error:
+        if data.lstrip().startswith(b"["):
+            raise
+        body, _, last = data.rpartition(b"\n")
+        try:
+            if "truncated" in error.why and last.startswith(b"{") and body.strip():
+                decoded = _decode(path, body)
+                line = data.count(b"\n") + 1
+                notes.append(f"{path}:{line}: the last line is cut short; the history ends before it")
+                return decoded
+            return _decode(path, b"[" + data + b"]")  # objects with commas between them
+        except BrokenHistory:
+            raise error from None
+
+
+def _place_of(array: list[Any], document: Any) -> tuple[int, int]:
+    """Return the depth of an array's elements in a document, and how many objects precede them there."""
+    level, depth = [document], 1
+    while True:
+        below: list[Any] = []
+        for parent in level:
+            if parent is array:
+                return depth + 1, sum(isinstance(one, dict) for one in below)
+            if isinstance(parent, dict | list):
+                below += parent.values() if isinstance(parent, dict) else parent
+        level, depth = below, depth + 1

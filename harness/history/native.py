@@ -1,0 +1,95 @@
+"""The fast path for JSON lines that have exactly the fields of splitbrain's own history.
+
+The history of a stored run is read strictly: it keeps the rules of `harness.history`, or it is damaged. For
+any other file this path is only an optimisation. It is taken if the general reader would change nothing.
+"""
+
+from __future__ import annotations
+
+import json
+from functools import partial
+from pathlib import Path
+
+import numpy as np
+
+from splitbrain.harness.history import (
+    OK,
+    OTHER,
+    PLAIN,
+    BrokenHistory,
+    History,
+    Op,
+    files,
+    json_text,
+    stored,
+)
+from splitbrain.harness.history.events import DOUBTED, TRIES, as_transaction
+from splitbrain.harness.history.op import NotAnEvent, decode
+from splitbrain.harness.history.records import ReadOptions
+from splitbrain.harness.history.table import READS, function_name, synonyms
+
+LARGE_BYTES = 4 << 20
+"""Smaller files take the general reader less time than it takes to load Numba."""
+_SAMPLE = 200
+
+
+class _NotNative(Exception):
+    """The file needs the general reader."""
+
+
+def read_run(path: Path, keep: bool) -> History | None:
+    """Read the history of a stored run. Return None if its clients answered with booleans."""
+    history = History.read(path, keep=keep, load=files.load, inspect=partial(json_text.check_limits, path))
+    return None if _has_refusals(history) else history
+
+
+def read_file(path: Path, data: bytes, options: ReadOptions) -> History | None:
+    """Read a file with this content, or return None if the general reader must. Raises LimitExceeded."""
+
+    def inspect(lines: bytes, first: int) -> None:
+        json_text.check_limits(path, lines, first)
+        try:
+            names = [name for name, _ in json.loads(lines, object_pairs_hook=list)]
+        except (ValueError, TypeError, RecursionError):  # also if it is given all lines
+            raise _NotNative from None
+        if len(names) != len(set(names).intersection(Op.__struct_fields__)):
+            raise _NotNative
+
+    if len(data) < LARGE_BYTES or not files.is_plain(path):
+        return None
+    warnings: list[str] = []
+    try:
+        first = data[: max(0, data.find(b"\n", 0, LARGE_BYTES))]
+        inspect(first, 1)
+        decode(first)
+        history = History(stored.parse(path, data, warnings, inspect), source=path, warnings=warnings)
+    except (_NotNative, NotAnEvent, BrokenHistory):
+        return None
+    return history if _needs_no_interpretation(history, options) else None
+
+
+def _needs_no_interpretation(history: History, options: ReadOptions) -> bool:
+    operations = history.operations
+    functions = [history.fs[f] for f in np.flatnonzero(np.bincount(operations.f)).tolist()]
+    if history.time[0] < 0 or synonyms(functions, options) or _has_refusals(history):
+        return False
+    if any(function_name(f, options) != f for f in history.fs):
+        return False
+    if any(node.startswith(":") for node in history.nodes if node is not None):
+        return False
+    reads = operations.invoke[np.array([f in READS for f in history.fs])[operations.f]]
+    if len(reads) and (history.values.kind[reads] != PLAIN).all():  # tuples of jepsen.independent
+        return False
+    # A sample suffices: a checker refuses a transaction that is spelled differently from these.
+    others = np.flatnonzero(history.values.kind == OTHER)
+    sample = history.values_at(others[:: len(others) // _SAMPLE + 1])
+    return all(as_transaction(value) == value for value in sample)
+
+
+def _has_refusals(history: History) -> bool:
+    """Return whether an `ok` has the value `false`, which may mean that the operation had no effect."""
+    operations = history.operations
+    may_refuse = np.array([f in TRIES | DOUBTED for f in history.fs] or [False])[operations.f]
+    ended = operations.complete[may_refuse & (operations.outcome == OK)]
+    unusual = ended[history.values.kind[ended] == OTHER] if len(ended) else ended
+    return any(value is False for value in history.values_at(unusual))

@@ -1,0 +1,297 @@
+"""Turns records of whole operations, such as Porcupine's Call and Return records, into events.
+
+Rules
+-----
+1. An operation lasts from its start to its end, both included, as in Porcupine.
+2. An operation without an end has an unknown outcome. So has one with an error, unless its type is `fail`: an
+   error does not prove that it had no effect.
+3. A `cas` with `ok: false` failed. For other functions the outcome is then unknown. Go writes that field even
+   where it is unused, so in an `Output` it counts only if it is true for some call of the function.
+4. Porcupine's `ClientId` is optional. Operations of one client that overlap go to separate processes.
+"""
+
+from __future__ import annotations
+
+import heapq
+import re
+from itertools import pairwise
+from typing import Any
+
+from splitbrain.harness.history import NEMESIS, edn
+from splitbrain.harness.history.records import ReadOptions, Records, brief
+from splitbrain.harness.history.roles import OPERATION, TYPES, Fields, normal, word
+from splitbrain.harness.history.table import (
+    READS,
+    Table,
+    function_names,
+    is_kv,
+    texts,
+    timestamps,
+    typed,
+)
+
+_NEVER = 2**63 - 1
+"""The end that Go programs give an operation that did not return."""
+_NO_ERROR = (None, "", "ok", "none", "nil", "null")
+_TRIES = ("cas", "acquire")
+_CODES = {
+    ("input.key", "input.value"): {"0": "get", "1": "put", "2": "append"},
+    ("input.arg1", "input.arg2"): {"0": "read", "1": "write", "2": "cas"},
+}
+"""The numbers of the functions in Porcupine's key-value and etcd models, by the models' fields."""
+
+
+def pair_events(records: Records) -> None:
+    """Join Porcupine's `Event` records (Kind, Id, Value) to operations, timed by their positions."""
+    names = {normal(name): name for name in records.maps[0]}
+    if not {"kind", "id", "value"} <= names.keys() or {"type", "f", "op"} & names.keys() or records.untyped:
+        return
+    kind, id_, value = names["kind"], names["id"], names["value"]
+    operations: list[dict[Any, Any]] = []
+    lines: list[int] = []
+    open_: dict[str, dict[Any, Any]] = {}
+    for at, record in enumerate(records.maps):
+        rest = {name: field for name, field in record.items() if name not in (kind, id_, value)}
+        identifier = edn.dumps(record.get(id_))
+        if record.get(kind) == 0 or word(record.get(kind)) == "call":
+            if identifier in open_:
+                raise records.broken(at, f"a second call with the Id {identifier[:40]}")
+            open_[identifier] = rest | {"Input": record.get(value), "Call": at + 1, "Return": None}
+            operations.append(open_[identifier])
+            lines.append(records.lines[at])
+        elif record.get(kind) != 1 and word(record.get(kind)) != "return":
+            raise records.broken(at, f"its Kind is {brief(record.get(kind))}, not call or return")
+        elif identifier not in open_:
+            raise records.broken(at, f"a return with the Id {identifier[:40]}, which no open call has")
+        else:
+            call = open_.pop(identifier)
+            call.update(rest | call | {"Output": record.get(value), "Return": at + 1})
+    records.maps, records.lines = operations, lines
+
+
+def flatten(records: Records, options: ReadOptions) -> None:
+    """Replace the maps in `Input` and `Output`, and those that `--field` reaches into, by `Input.Key` etc."""
+    dotted = {
+        normal(name).partition(".")[0] for names in options.fields.values() for name in names if "." in name
+    }
+    first = {normal(name): name for name in records.maps[0]}
+    if "input" not in first and not dotted:
+        return
+    known = re.compile("|".join(re.sub(r"\?P<\w+>", "?:", one) for one in OPERATION.values() if one))
+    names = {name: normal(name) for name in set().union(*records.maps)}
+    if {"input", "output"} <= set(names.values()):
+        for record in records.maps:
+            _translate_etcd(record)
+    for name, plain in names.items():
+        if plain not in {"input", "output", *dotted}:
+            continue
+        nested = [record for record in records.maps if isinstance(record.get(name), dict)]
+        members = {
+            member: f"{str(name).removeprefix(':')}.{str(member).removeprefix(':')}"
+            for member in set().union(*(record[name] for record in nested))
+        }
+        if plain in dotted or not members or any(known.fullmatch(normal(one)) for one in members.values()):
+            for record in nested:
+                record.update({members[member]: value for member, value in record.pop(name).items()})
+
+
+def _translate_etcd(record: dict[Any, Any]) -> None:
+    """Rewrite an operation of etcd's robustness tests (tests/robustness/model) in the generic form.
+
+    A put, a delete and a current read of one key become `put` and `get`. Other requests keep their type as
+    their function and stay whole, for a custom model.
+    """
+    request, response = record.get("Input"), record.get("Output")
+    if not (isinstance(request, dict) and {"Type", "Range", "Txn"} <= request.keys()):
+        return
+    call: dict[str, Any] = {"Op": request["Type"], "Value": request}
+    result = response
+    error = response.get("Error") if isinstance(response, dict) else None
+    match request:
+        case {"Type": "range", "Range": {"Start": str(key), "End": "", "Revision": 0}}:
+            match response:
+                case {"Range": {"KVs": [{"Value": value}]}}:
+                    call, result = {"Op": "get", "Key": key}, _etcd_value(value)
+                case {"Range": {"KVs": [] | None} | None}:
+                    call, result = {"Op": "get", "Key": key}, None
+        case {"Type": "txn", "Txn": {"Conditions": [] | None, "OperationsOnSuccess": [only]}}:
+            match only:
+                case {"Type": "put-operation", "Put": {"Key": str(key), "Value": value}}:
+                    call, result = {"Op": "put", "Key": key, "Value": _etcd_value(value)}, None
+                case {"Type": "delete-operation", "Delete": {"Key": str(key)}}:
+                    call, result = {"Op": "put", "Key": key}, None
+    record["Input"], record["Output"] = call, {"Value": result, "Error": error}
+
+
+def _etcd_value(value: Any) -> Any:
+    """etcd's tests replace a long value by its hash."""
+    return value.get("Hash") or value.get("Value") if isinstance(value, dict) else value
+
+
+def are_operations(fields: Fields) -> bool:
+    """Return whether each record is a whole operation with a start and an end."""
+    for role in ("start", "end"):
+        if not fields.has(role) and not fields.matching(OPERATION[role]):
+            return False
+    types = {one for one in fields.column("type") if isinstance(one, str)}
+    return all(TYPES.get(word(one) or "") != "invoke" for one in types)
+
+
+def table_of(fields: Fields) -> Table:
+    """Return two events for each operation, in no particular order. Raises BrokenHistory, LimitExceeded."""
+    fields.assign(OPERATION)
+    records, count = fields.records, len(fields.records.maps)
+    warnings: list[str] = []
+    start, end = _intervals(fields, warnings)
+    f = function_names(fields.column("f"), fields.options, records.broken)
+    f = _decode_functions(fields, f, warnings)
+    error = [None if word(one) in _NO_ERROR[1:] or not one else one for one in typed(fields, "error")]
+    outcome = _outcomes(fields, f, end, error, warnings)
+    arguments, results = _values(fields, f)
+    end = [began if ended is None else ended for began, ended in zip(start, end, strict=True)]
+    process = _processes(fields, start, end, warnings)
+    table = Table(
+        path=records.path,
+        line=records.lines * 2,
+        source=[*range(count)] * 2,
+        type=["info" if one == NEMESIS else "invoke" for one in process] + outcome,
+        process=process * 2,
+        f=f * 2,
+        key=typed(fields, "key") * 2,
+        value=arguments + results,
+        time=start + end,
+        error=[None] * count + error,
+        node=typed(fields, "node") * 2,
+        version=[None] * count + typed(fields, "version"),
+        warnings=warnings,
+        by_time=True,
+    )
+    order = sorted(range(count), key=lambda at: (start[at], end[at]))
+    table.select([event for at in order for event in (at, at + count)])
+    return table
+
+
+def _intervals(fields: Fields, warnings: list[str]) -> tuple[list[Any], list[Any]]:
+    """Return the start of each operation, and its end or None."""
+    starts, ends = fields.column("start"), fields.column("end")
+    for at, (start, end) in enumerate(zip(starts, ends, strict=True)):
+        is_zero = end in (0, "0") and start not in (0, "0") and not str(start).startswith("-")
+        if is_zero or end in (_NEVER, str(_NEVER), "0001-01-01T00:00:00Z"):
+            ends[at] = None
+    both = timestamps(fields, "start", starts + ends, warnings)
+    starts, ends = both[: len(starts)], both[len(starts) :]
+    for at, (start, end) in enumerate(zip(starts, ends, strict=True)):
+        if start is None:
+            raise fields.records.broken(at, "the operation has no start time")
+        if end is not None and end < start:
+            raise fields.records.broken(at, "the operation ends before it starts")
+    return starts, ends
+
+
+def _decode_functions(fields: Fields, f: list[Any], warnings: list[str]) -> list[Any]:
+    """Name functions that are numbers, if the records are those of one of Porcupine's own models."""
+    numbers = {one for one in set(f) if one is not None and (one.isdecimal() or one in ("true", "false"))}
+    if not numbers:
+        return f
+    present = {name for role in ("key", "value", "new") for name in fields.names(role)}
+    codes = next((codes for names, codes in _CODES.items() if present == set(names)), {})
+    has_argument = {one for one, value in zip(f, fields.column("value"), strict=True) if value}
+    if fields.options.functions or not numbers <= codes.keys() or "0" in has_argument:
+        at = next(at for at, one in enumerate(f) if one in numbers)
+        why = f"the function is {f[at][:40]}: name each code, as in --function=read=0 --function=write=1"
+        raise fields.records.broken(at, why)
+    meanings = ", ".join(f"{code} is {name}" for code, name in codes.items())
+    warnings.append(f"{fields.records.path}: functions are numbered as in Porcupine's tests: {meanings}")
+    return [codes.get(one, one) for one in f]
+
+
+def _outcomes(
+    fields: Fields, f: list[Any], end: list[Any], error: list[Any], warnings: list[str]
+) -> list[str]:
+    """Apply rules 2 and 3."""
+    ok, unknown = typed(fields, "ok"), typed(fields, "unknown")
+    reports_ok = {one for one, succeeded in zip(f, ok, strict=True) if succeeded}
+    if not any(name.startswith("output.") for name in fields.names("ok")):
+        reports_ok = set(f)
+    outcomes = []
+    inferred = 0
+    for at, type_ in enumerate(fields.column("type")):
+        stated = TYPES.get(word(type_) or "")
+        if stated is None and type_ not in (None, ""):
+            why = f"its outcome is {brief(type_)}, not ok, fail (no effect) or info (unknown)"
+            raise fields.records.broken(at, why)
+        is_refused = ok[at] is not None and not ok[at]
+        if stated in ("fail", "info"):
+            outcomes.append(stated)
+        elif end[at] is None or unknown[at] or (error[at] and stated is None):
+            outcomes.append("info")
+            inferred += 1
+        elif is_refused and f[at] in _TRIES:
+            outcomes.append("fail")
+        elif (is_refused and f[at] in reports_ok) or (stated is None and fields.has("type")):
+            outcomes.append("info")
+            inferred += 1
+        else:
+            outcomes.append("ok")
+    if inferred:
+        warnings.append(
+            f"{fields.records.path}: {inferred} operations have no end or report no success: their outcome "
+            "is unknown"
+        )
+    return outcomes
+
+
+def _values(fields: Fields, f: list[Any]) -> tuple[list[Any], list[Any]]:
+    """Return the value of each invocation and of each completion."""
+    kv = is_kv(set(f), fields.options)
+    arguments, results, olds, news = (
+        (texts if kv else typed)(fields, role) for role in ("value", "result", "old", "new")
+    )
+    found = typed(fields, "found")
+    # A single field holds both the argument of a write and the result of a read.
+    is_shared = not any(name.startswith(("input", "arg")) for name in fields.names("value"))
+    for at, function in enumerate(f):
+        if function == "cas" and fields.has("old"):
+            arguments[at] = [olds[at], news[at] if fields.has("new") else arguments[at]]
+        elif function == "cas" and fields.has("new"):
+            arguments[at] = [arguments[at], news[at]]
+        if function in READS:
+            if is_shared and results[at] is None:
+                arguments[at], results[at] = None, arguments[at]
+            if found[at] is not None and not found[at]:
+                results[at] = None
+            if kv and results[at] is None:
+                results[at] = ""
+        elif function in ("write", "put", "cas") and results[at] is not False:
+            results[at] = arguments[at] = "" if kv and arguments[at] is None else arguments[at]
+        elif results[at] is None and (is_shared or not fields.has("result") or function == "append"):
+            results[at] = arguments[at]
+    return arguments, results
+
+
+def _processes(fields: Fields, start: list[int], end: list[int], warnings: list[str]) -> list[Any]:
+    """Apply rule 4."""
+    process: list[Any] = [NEMESIS if word(one) == NEMESIS else one for one in typed(fields, "process")]
+    clients: dict[str, list[int]] = {}
+    for at in sorted(range(len(process)), key=lambda at: (start[at], end[at])):
+        if process[at] != NEMESIS:
+            clients.setdefault(str(process[at]), []).append(at)
+    overlap = any(start[after] < end[before] for rows in clients.values() for before, after in pairwise(rows))
+    is_default = clients.keys() <= {"0"} and fields.names("process") == ["clientid"]
+    if not overlap and not is_default and None not in process:
+        return process
+    count = 0
+    for rows in clients.values():
+        idle_from: list[tuple[int, int]] = []
+        for at in rows:
+            if idle_from and idle_from[0][0] < start[at]:
+                process[at] = heapq.heappop(idle_from)[1]
+            else:
+                process[at], count = count, count + 1
+            heapq.heappush(idle_from, (end[at], process[at]))
+    if count > len(clients) or not fields.has("process"):
+        warnings.append(
+            f"{fields.records.path}: clients are missing or have overlapping operations: the operations are "
+            f"spread over {count} processes"
+        )
+    return process

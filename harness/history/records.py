@@ -1,0 +1,62 @@
+"""What the parser of each format returns, and the options that say how to interpret it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+from splitbrain.harness.history import BrokenHistory
+
+
+@dataclass(frozen=True, slots=True)
+class ReadOptions:
+    """How to interpret a history that splitbrain did not record."""
+
+    keyed: bool = False
+    """Values are the `[key value]` tuples of jepsen.independent."""
+    fields: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    """For a field of splitbrain, its names in the file: {"value": ["result"]}."""
+    ignored: Collection[str] = ()
+    """Fields of the file that do not matter."""
+    functions: Mapping[str, str] = field(default_factory=dict)
+    """For a function's name in the file, the model's name: {"lookup": "read"}."""
+    model_functions: Collection[str] = ()
+    """The functions of the model that will check the history, if known. Their spelling is kept."""
+
+    @property
+    def changes_content(self) -> bool:
+        """Whether any option overrides what the file says."""
+        return bool(self.keyed or self.fields or self.ignored or self.functions)
+
+
+@dataclass(slots=True)
+class Records:
+    """The maps of a file, with the file's own field names. Each is an event or a whole operation."""
+
+    path: Path
+    maps: list[Any]
+    lines: list[int]
+    """The line where each map starts."""
+    notes: list[str] = field(default_factory=list)
+    """Warnings about text that is not part of any map."""
+    untyped: bool = False
+    """All values are the text of CSV cells."""
+
+    def broken(self, at: int, why: str) -> BrokenHistory:
+        """Return the error for the map at this position."""
+        return BrokenHistory(self.path, self.lines[at], why)
+
+
+def brief(value: Any) -> str:
+    """Quote a value of a file in a message."""
+    text = repr(value[:200] if isinstance(value, str | list) else value)
+    return text if len(text) <= 60 else text[:57] + "..."
+
+
+def listed(names: Iterable[Any]) -> str:
+    """Name the first few of some fields in a message."""
+    first = [str(name).removeprefix(":")[:40] for name in islice(names, 9)]
+    return ", ".join(first[:8]) + (", ..." if len(first) > 8 else "")

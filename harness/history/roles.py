@@ -1,0 +1,338 @@
+"""Decides which field of a file has which role, and reports the fields that have none.
+
+Rules
+-----
+1. Names are compared without case, colons, spaces, hyphens and underscores.
+2. A role is taken from the fields that `--field` names; else from the field with the role's own name; else
+   from fields with a customary name, with a warning. Fields that share a role must not contradict each other.
+3. A field without a role is reported. The history is refused if that field seems to hold a missing value,
+   key, time or outcome, because ignoring it could reverse the verdict.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from splitbrain.harness.history import BrokenHistory
+from splitbrain.harness.history.records import ReadOptions, Records, listed
+
+TYPES = {"invoke": "invoke", "ok": "ok", "fail": "fail", "info": "info"}
+TYPES |= {"call": "invoke", "return": "ok", "success": "ok", "timeout": "info", "unknown": "info"}
+"""The type of an event for each word that a file may use."""
+
+_UNIT = r"(?P<unit>ns|nanos?|us|micros?|ms|millis?|s|secs?|seconds)?"
+_MOMENT = rf"(?:time|timestamp|ts|at)?{_UNIT}"
+_TYPE_FIELDS = "type|eventtype|event|kind|phase|status|outcome"
+
+_COMMON = {
+    "process": "(?:process|proc|client)(?:id)?|thread(?:id)?|worker(?:id)?|pid",
+    "error": "err",
+    "node": "",
+    "version": "",
+    "index": "",
+}
+EVENT = _COMMON | {
+    "f": "op|operation|optype|function|func|fn|type|kind",
+    "time": rf"(?:time|timestamp|ts){_UNIT}",
+    "key": "",
+    "value": "",
+}
+"""The roles of an event's fields, besides its type, with a pattern of their customary names."""
+OPERATION = _COMMON | {
+    "start": rf"(?:call|start|started|begin|invoke|invoked|invocation){_MOMENT}",
+    "end": rf"(?:return|returned|end|ended|finish|finished|complete|completed|completion){_MOMENT}",
+    "f": r"(?:input\.)?(?:op|operation|optype|function|func|fn|type|kind|method)|input\.f",
+    "key": r"input\.key",
+    "value": r"input|input\.(?:value|val|arg|arg1)|arg|argument",
+    "old": r"input\.old|(?:input\.)?(?:oldvalue|expected|expect)",
+    "new": r"input\.(?:new|arg2)|(?:input\.)?newvalue",
+    "result": r"output|output\.(?:value|val|result)",
+    "error": r"err|output\.(?:err|error)",
+    "ok": r"output\.ok|(?:output\.)?(?:success|succeeded|swapped)",
+    "found": r"output\.found|(?:output\.)?exists",
+    "unknown": r"output\.unknown",
+}
+"""The same for a record of a whole operation."""
+
+ROLES = ("type", *dict.fromkeys([*EVENT, *OPERATION]), "events")
+"""What `--field` accepts. `events` names the array inside an object."""
+
+_NANOSECONDS = {"n": 1, "u": 10**3, "mic": 10**3, "m": 10**6, "s": 10**9}
+_HARMLESS = re.compile(r"opindex|id|opid|latency.*|duration.*|elapsed.*|comment|notes?|metadata|column\d+")
+_LIKE = {
+    "value": re.compile(
+        r"(?:output\.)?(?:v|val|values|res|result|ret|retval|returned|out|output|response|data)"
+    ),
+    "key": re.compile(r"(?:input\.)?(?:k|keys|keyname|keyid|reg|register|obj|object|var|variable)"),
+    "time": re.compile(r"t|at|when|date|clock|nanos|millis|.*time(?!out|dout).*"),
+    "outcome": re.compile(r"(?:output\.)?(?:ok|success|succeeded|applied|swapped|committed|result)"),
+}
+_WITHOUT_VALUE = frozenset({"acquire", "release", "lock", "unlock"})
+_MARKS_A_RECORD = re.compile(r"type|f|process|value|input|clientid|op")
+
+
+def normal(name: Any) -> str:
+    """Return a field's name in the form in which names are compared."""
+    return re.sub(r"[^\w.]|_", "", str(name).lower())
+
+
+def word(value: Any) -> str | None:
+    """Return a string or a keyword in lower case, without its colon."""
+    return value.strip().removeprefix(":").lower() if isinstance(value, str) else None
+
+
+def is_header(cells: Sequence[str], options: ReadOptions) -> bool:
+    """Return whether the cells name at least three roles, or the type and one more."""
+    mapped = {normal(name): role for role, names in options.fields.items() for name in names}
+    roles = set()
+    for name in map(normal, cells[:200]):
+        patterns = [("type", _TYPE_FIELDS), *EVENT.items(), *OPERATION.items()]
+        known = (role for role, pattern in patterns if name == role or re.fullmatch(pattern, name))
+        roles.add(mapped.get(name) or next(known, None) if name else None)
+    roles.discard(None)
+    return len(roles) >= 3 or (len(roles) == 2 and "type" in roles)
+
+
+def is_record(candidate: Any, options: ReadOptions) -> bool:
+    """Return whether a value is a map with fields of an event or an operation."""
+    return isinstance(candidate, dict) and (
+        any(_MARKS_A_RECORD.fullmatch(normal(name)) for name in candidate)
+        or is_header(list(candidate), options)
+    )
+
+
+def unwrap(path: Path, document: Any, options: ReadOptions, notes: list[str]) -> list[Any] | None:
+    """Return the array of records inside an object, or None if the object has none.
+
+    Raises BrokenHistory if it has several.
+    """
+
+    def arrays(parent: dict[Any, Any], prefix: str) -> Iterator[tuple[str, list[Any]]]:
+        for name, member in parent.items():
+            dotted = prefix + str(name).removeprefix(":")
+            if isinstance(member, dict):
+                yield from arrays(member, f"{dotted}.")
+            elif type(member) is list:
+                yield dotted, member
+
+    if not isinstance(document, dict) or any(word(one) in TYPES for one in _members(document, "type")):
+        return None
+    wanted = set(map(normal, options.fields.get("events", ())))
+    found = {
+        name: array
+        for name, array in arrays(document, "")
+        if (normal(name) in wanted if wanted else array and is_record(array[0], options))
+    }
+    if len(found) > 1:
+        why = f"several arrays may be the history ({listed(found)}): choose one with --field=events=NAME"
+        raise BrokenHistory(path, 1, why)
+    for name, array in found.items():
+        others = [one for one in document if str(one).removeprefix(":") != name.partition(".")[0]]
+        if others:
+            notes.append(f"{path}: the history is the array {name[:40]}; ignored beside it: {listed(others)}")
+        return array
+    return None
+
+
+def _members(record: Mapping[Any, Any], name: str) -> list[Any]:
+    return [value for key, value in record.items() if normal(key) == name]
+
+
+def is_inert(name: str) -> bool:
+    """Return whether a field of this name can be skipped, with at most a warning, in any complete event."""
+    plain = normal(name)
+    if plain in ("type", *EVENT) or re.fullmatch(f"{_TYPE_FIELDS}|{EVENT['time']}|{EVENT['f']}", plain):
+        return False
+    return not any(pattern.fullmatch(plain) for pattern in _LIKE.values())
+
+
+def ignored_warning(path: Path, names: Iterable[Any]) -> list[str]:
+    """Return the warning about fields without a role, if any of them may matter."""
+    reported = [name for name in names if not _HARMLESS.fullmatch(normal(name))]
+    if not reported:
+        return []
+    return [f"{path}: unknown fields are ignored: {listed(reported)} (see --field and --ignore-field)"]
+
+
+class Fields:
+    """The fields of a file's records, by role."""
+
+    def __init__(self, records: Records, options: ReadOptions) -> None:
+        self.records = records
+        self.options = options
+        self._sources: dict[str, list[Any]] = {}
+        self._customary: dict[str, str] = {}
+        ignored = set(map(normal, options.ignored))
+        names = sorted(set().union(*records.maps), key=str)
+        self._normal = {name: normal(name) for name in names}
+        self.unused = [name for name in names if self._normal[name] not in ignored]
+        """The fields that have no role so far."""
+        for role, wanted in options.fields.items():
+            for name in wanted if role != "events" else ():
+                self._assign(role, [one for one in names if self._normal[one] == normal(name)])
+                if normal(name) not in self._normal.values():
+                    why = f"--field={role}={name}: there is no such field, only {listed(names)}"
+                    raise records.broken(0, why)
+        self._find_type()
+
+    def _assign(self, role: str, names: Sequence[Any]) -> None:
+        if names:
+            self._sources.setdefault(role, []).extend(names)
+            taken = set(names)
+            self.unused = [name for name in self.unused if name not in taken]
+
+    def matching(self, pattern: str | re.Pattern[str]) -> list[Any]:
+        """Return the fields without a role whose normal names match."""
+        return [
+            name for name in self.unused if self._normal[name] and re.fullmatch(pattern, self._normal[name])
+        ]
+
+    def _find_type(self) -> None:
+        """Find the type by its values: in some files, `type` is the function and `status` the type."""
+        if self.has("type"):
+            return
+        for name in dict.fromkeys([*self.matching("type"), *self.matching(f"{_TYPE_FIELDS}|result")]):
+            values = self.raw(name)
+            if self._normal[name] == "result":
+                is_type = bool(self.matching("value")) and all(word(one) in TYPES for one in values)
+            else:
+                is_type = any(word(one) in TYPES for one in values)
+            if is_type:
+                self._assign("type", self.matching(re.escape(self._normal[name])))
+                self._note("type")
+                return
+
+    def assign(self, roles: Mapping[str, str]) -> None:
+        """Give the remaining fields these roles: `EVENT` or `OPERATION`."""
+        if roles is EVENT:
+            self._assign("value", self._sources.pop("result", []))
+        for role in roles:
+            # `--field=value=result` leaves the arguments of writes in `value`.
+            if not self.has(role) or role == "value":
+                self._assign(role, self.matching(role))
+        for role, pattern in roles.items():
+            if not self.has(role):
+                names = self.matching(pattern)
+                if role == "f" and len(names) > 1:
+                    names = [name for name in names if self._normal[name] not in ("type", "kind")] or names
+                self._assign(role, names)
+                self._note(role)
+
+    def _note(self, role: str) -> None:
+        for name in self._sources.get(role, ()):
+            if self._normal[name] != role:
+                self._customary[listed([name])] = role
+
+    def has(self, role: str) -> bool:
+        return role in self._sources
+
+    def names(self, role: str) -> list[str]:
+        """Return the normal names of the fields that have a role."""
+        return [self._normal[name] for name in self._sources.get(role, ())]
+
+    def unit_ns(self, role: str) -> int | None:
+        """Return the unit that the name of a time field states, as in `time_ms`."""
+        for name in self.names(role)[:1]:
+            match = re.fullmatch((EVENT | OPERATION)[role], name)
+            if match and match["unit"]:
+                return _NANOSECONDS.get(match["unit"][:3]) or _NANOSECONDS[match["unit"][0]]
+        return None
+
+    def raw(self, name: Any) -> list[Any]:
+        """Return one field of every record, or None where it is absent."""
+        return [record.get(name) for record in self.records.maps]
+
+    def column(self, role: str) -> list[Any]:
+        """Return the field with this role of every record. Raises BrokenHistory if two fields disagree."""
+        if not self.has(role):
+            return [None] * len(self.records.maps)
+        first, *others = self._sources[role]
+        column = self.raw(first)
+        for name in others:
+            for at, value in enumerate(self.raw(name)):
+                if self._is_empty(column[at]):
+                    column[at] = value if value is not None else column[at]
+                elif role not in self.options.fields and not self._is_empty(value) and value != column[at]:
+                    why = (
+                        f"the fields {listed(self._sources[role])} disagree about the {role}: choose one "
+                        f"with --field={role}={listed([name])}, or use --ignore-field"
+                    )
+                    raise self.records.broken(at, why)
+        return column
+
+    def _is_empty(self, value: Any) -> bool:
+        return value is None or (self.records.untyped and value == "")
+
+    def review(self, source: Sequence[int], events: Iterable[tuple[str, str, Any]]) -> list[str]:
+        """Apply rule 3, and return the warnings. Raises BrokenHistory.
+
+        `events` has the type, function and value of the clients' events, and `source` their records.
+        """
+        path, maps = self.records.path, self.records.maps
+        taken = [f"{name} as {role}" for name, role in self._customary.items()]
+        warnings = [f"{path}: fields are read by their customary names: {', '.join(taken[:16])}"] * bool(
+            taken
+        )
+        if self.unused:
+            present = self._filled(source, set(self.unused))
+            self.unused = [name for name in self.unused if name in present]
+        if not self.unused:
+            return warnings
+        for role in ("key", "time"):
+            if not self.has(role) and not self.has("start" if role == "time" else role):
+                for name in self.matching(_LIKE[role]):
+                    raise self._ambiguous(present[name], name, role)
+        succeeded: dict[str, list[int]] = {}
+        valued: dict[str, list[int]] = {}
+        for at, (type_, f, value) in zip(source, events, strict=True):
+            if type_ == "ok":
+                succeeded.setdefault(f, []).append(at)
+            if value is not None and (type_ == "ok" or f not in ("read", "get")):
+                valued.setdefault(f, []).append(at)
+        for name in self.matching(_LIKE["outcome"]):
+            for f, rows in succeeded.items():
+                for at in rows if f in valued and f not in ("read", "get") else ():
+                    if maps[at].get(name) is False or word(maps[at].get(name)) == "false":
+                        raise self._ambiguous(at, name, "ok" if self.has("start") else "value")
+        self._check_values({f: rows for f, rows in succeeded.items() if f not in valued}, valued)
+        return warnings + ignored_warning(path, self.unused)
+
+    def _check_values(self, valueless: Mapping[str, list[int]], valued: Mapping[str, list[int]]) -> None:
+        """Refuse an unknown field on the operations of a function that never has a value."""
+        valueless = {f: rows for f, rows in valueless.items() if f not in _WITHOUT_VALUE}
+        if not valueless:
+            return
+        unused = set(self.unused) - set(self.matching(_HARMLESS))
+        # A field that also accompanies values, such as a region, is no value itself.
+        general = self._filled((at for rows in valued.values() for at in rows), unused)
+        value_like = set(self.matching(_LIKE["value"]))
+        for f, rows in valueless.items():
+            role = "result" if self.has("start") and f not in ("write", "put", "cas") else "value"
+            is_stated = any(name in self.records.maps[rows[0]] for name in self._sources.get(role, ()))
+            found = self._filled(rows, unused)
+            for name in sorted(found, key=lambda name: name not in value_like):
+                if name in value_like or not (is_stated or name in general):
+                    raise self._ambiguous(found[name], name, role)
+
+    def _filled(self, rows: Iterable[int], names: Collection[Any]) -> dict[Any, int]:
+        """Return, for each of the fields that has a value in these records, the first such record."""
+        found: dict[Any, int] = {}
+        for at in rows:
+            for name, value in self.records.maps[at].items():
+                if name in names and name not in found and not self._is_empty(value):
+                    found[name] = at
+            if len(found) == len(names):
+                break
+        return found
+
+    def _ambiguous(self, at: int, name: Any, role: str) -> BrokenHistory:
+        shown = listed([name])
+        meaning = "outcome" if role == "ok" else role
+        return self.records.broken(
+            at,
+            f"the unknown field {shown!r} may hold the {meaning}: pass --field={role}={shown} if it does, or "
+            f"--ignore-field={shown}",
+        )

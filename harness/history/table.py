@@ -1,0 +1,147 @@
+"""A foreign history as columns of Python values, and the conversion of a record's fields to them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from splitbrain.harness.history import BrokenHistory, csv_text, times
+from splitbrain.harness.history.records import ReadOptions, brief
+from splitbrain.harness.history.roles import Fields, word
+
+_KV = frozenset({"get", "put", "append"})
+_BUILT_IN_FUNCTIONS = _KV | {
+    *("read", "write", "cas", "txn", "add", "remove", "contains", "acquire", "release", "transfer"),
+    *(
+        "enqueue",
+        "dequeue",
+        "drain",
+        "peek",
+        "push",
+        "pop",
+        "insert",
+        "delete-min",
+        "tail",
+        "next",
+        "generate",
+    ),
+}
+_SYNONYMS = {"get": "read", "put": "write", "set": "write", "r": "read", "w": "write"}
+_SYNONYMS |= {"compareandset": "cas", "compareandswap": "cas"}
+READS = frozenset({"read", "get"})
+
+_COLUMNS = ("line", "source", "type", "process", "f", "key", "value", "time", "error", "node", "version")
+
+
+@dataclass(slots=True)
+class Table:
+    """Events in columns of one length. `harness.history.events` turns them into a `History`."""
+
+    path: Path
+    line: list[int]
+    source: list[int]
+    """The position of each event's record."""
+    type: list[str]
+    process: list[Any]
+    f: list[Any]
+    key: list[Any]
+    value: list[Any]
+    time: list[Any]
+    """Nanoseconds from 0 up, or None."""
+    error: list[Any]
+    node: list[Any]
+    version: list[Any]
+    warnings: list[str] = field(default_factory=list)
+    by_time: bool = False
+    """As `History.by_time`."""
+
+    def __len__(self) -> int:
+        return len(self.line)
+
+    def select(self, positions: Sequence[int]) -> None:
+        """Keep the events at these positions, in this order. A position may be repeated."""
+        for name in _COLUMNS:
+            setattr(self, name, list(map(getattr(self, name).__getitem__, positions)))
+
+    def broken(self, at: int, why: str) -> BrokenHistory:
+        return BrokenHistory(self.path, self.line[at], why)
+
+    def warn(self, text: str) -> None:
+        self.warnings.append(f"{self.path}: {text}")
+
+
+def typed(fields: Fields, role: str) -> list[Any]:
+    """Return the values of a role. CSV cells are converted from text. Raises BrokenHistory, LimitExceeded."""
+    column, records = fields.column(role), fields.records
+    if not records.untyped or not fields.has(role):
+        return column
+    if role in ("error", "node"):
+        return [None if word(cell) in ("", "null", "nil", "none") else cell.strip() for cell in column]
+    known: dict[str, Any] = {}
+    for at, cell in enumerate(column):
+        if cell not in known:
+            try:
+                known[cell] = csv_text.cell_value(cell, f"{records.path}:{records.lines[at]}")
+            except ValueError as error:
+                raise records.broken(at, str(error)) from None
+        column[at] = known[cell]
+    return column
+
+
+def texts(fields: Fields, role: str) -> list[Any]:
+    """Return the values of a role for the `kv` model, to which a CSV cell is always a string."""
+    column = fields.column(role)
+    return [cell or None for cell in column] if fields.records.untyped else column
+
+
+def is_kv(functions: Collection[Any], options: ReadOptions) -> bool:
+    """Return whether the `kv` model will check these functions. Its values are strings, at first empty."""
+    clients = _BUILT_IN_FUNCTIONS.intersection(functions)
+    return "get" in clients and clients <= _KV and "append" in {*clients, *options.model_functions}
+
+
+def timestamps(fields: Fields, role: str, column: Sequence[Any], warnings: list[str]) -> list[int | None]:
+    """Convert times to nanoseconds. `column` may hold several times per record, one role after another."""
+    records = fields.records
+    converted, assumed = times.nanoseconds(
+        column, fields.unit_ns(role), lambda at, why: records.broken(at % len(records.lines), why)
+    )
+    if assumed is not None:
+        warnings.append(f"{records.path}: times have fractions, so they are read as {assumed}")
+    return converted
+
+
+def function_names(
+    column: Sequence[Any], options: ReadOptions, broken: Callable[[int, str], BrokenHistory]
+) -> list[Any]:
+    """Return the functions as models spell them. A missing one is None."""
+    if not set(map(type, column)) <= {str, type(None)}:
+        column = [str(f).lower() if isinstance(f, int) else f for f in column]
+        for at, f in enumerate(column):
+            if not isinstance(f, str | None):
+                raise broken(at, f"not an event: its function is {brief(f)}, not a name")
+    names = {f: function_name(f, options) for f in set(column)}
+    return list(map(names.__getitem__, column))
+
+
+def function_name(f: str | None, options: ReadOptions) -> str | None:
+    """Apply `--function`, and fold the case of a name that the model or a built-in checker has."""
+    name = (f or "").strip().removeprefix(":")
+    folded = name.lower()
+    for theirs, ours in options.functions.items():
+        if word(theirs) == folded:
+            return ours
+    if name in options.model_functions:
+        return name
+    spelled = next((one for one in options.model_functions if one.lower() == folded), None)
+    return spelled or (folded if folded in _BUILT_IN_FUNCTIONS else name or None)
+
+
+def synonyms(functions: Collection[str], options: ReadOptions) -> dict[str, str]:
+    """Return new names, such as read for get, if the model then has all the clients' functions."""
+    model = options.model_functions
+    unknown = sorted(f for f in functions if f not in model)
+    renamed = {f: _SYNONYMS.get(f.lower().replace("-", "").replace("_", ""), "") for f in unknown}
+    return renamed if all(name in model for name in renamed.values()) else {}

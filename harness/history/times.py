@@ -1,0 +1,122 @@
+"""Converts the timestamps of a file to nanoseconds.
+
+Rules
+-----
+1. A number, also in a string, has the unit in its field's name (`time_ms`). Without one, whole numbers are
+   nanoseconds, as in Jepsen. If any has a fraction they are all seconds, or the largest unit that fits.
+2. Dates follow ISO 8601, down to nanoseconds, and count from the earliest. So do times of day.
+3. A file uses one kind: numbers, dates with a zone, dates without one, or times of day.
+4. Null, an empty string, and -1 among times that are not negative, mean that there is no time.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Callable, Sequence
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from typing import Any
+
+from splitbrain.harness.history import BrokenHistory
+from splitbrain.harness.history.records import brief
+
+_INT64_MAX = 2**63 - 1
+_NUMBER = re.compile(r"[+-]?(?:[0-9]{1,40}(?:\.[0-9]{0,40})?|\.[0-9]{1,40})(?:[eE][+-]?[0-9]{1,2})?")
+_DECIMAL_COMMA = re.compile(r"-?[0-9]{1,40},[0-9]{1,40}")
+_THOUSANDS = re.compile(r"-?[1-9][0-9]{0,2}(?:,[0-9]{3})+")
+_DATE = re.compile(
+    r"""(?:(?P<day>[0-9]{4}[-/][0-9]{2}[-/][0-9]{2}|[0-9]{8})[T\ _])?
+        (?P<clock>[0-9]{1,2}:[0-9]{2}(?::[0-9]{2})?|[0-9]{6})(?:[.,](?P<fraction>[0-9]{1,40}))?
+        \ ?(?P<zone>Z|UTC|GMT|[+-][0-9]{2}(?::?[0-9]{2})?)?
+        # What Go and Java append to the offset: the zone's name, and the monotonic clock.
+        (?:(?<=[0-9])(?:\ [A-Z]{3,5}|\[[\w/+-]+\]))?(?:\ m=[+-][0-9.]+)?""",
+    re.VERBOSE | re.IGNORECASE,
+)
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_UNITS = {10**9: "seconds", 10**6: "milliseconds", 10**3: "microseconds", 1: "nanoseconds"}
+
+
+def nanoseconds(
+    column: Sequence[Any], unit_ns: int | None, broken: Callable[[int, str], BrokenHistory]
+) -> tuple[list[int | None], str | None]:
+    """Return the times from 0 up, and their unit if it was assumed. Raises what `broken` returns."""
+    times: list[Any] = list(column)
+    types = set(map(type, times)) - {type(None)}
+    if not types <= {int}:
+        if _parse_all(times, broken) != "a number":
+            return _from_zero(times, broken, shift=True), None
+        types = set(map(type, times))
+    known = [time for time in times if time is not None]
+    if not known:
+        return times, None
+    if min(known) == -1 and not any(-1 < time < 0 for time in known):
+        times = [None if time == -1 else time for time in times]
+    assumed = None
+    if unit_ns is None and any(time % 1 for time in known if types != {int} and abs(time) <= _INT64_MAX):
+        largest = max(map(abs, known))
+        unit_ns = next((unit for unit in _UNITS if largest * unit <= _INT64_MAX), 1)
+        assumed = _UNITS[unit_ns]
+    if types != {int} or unit_ns not in (None, 1):
+        times = [None if time is None else round(time * (unit_ns or 1)) for time in times]
+    return _from_zero(times, broken, shift=False), assumed
+
+
+def _parse_all(times: list[Any], broken: Callable[[int, str], BrokenHistory]) -> str:
+    """Replace each time by a number, and return their kind. Dates become nanoseconds."""
+    commas = [time for time in times if isinstance(time, str) and _DECIMAL_COMMA.fullmatch(time)]
+    has_decimal_comma = not all(map(_THOUSANDS.fullmatch, commas))
+    first = None
+    for at, time in enumerate(times):
+        if isinstance(time, str):
+            time = time.strip()
+            if has_decimal_comma and _DECIMAL_COMMA.fullmatch(time):
+                time = time.replace(",", ".")
+        if time is None or time in ("", "null", "nil"):
+            times[at] = None
+            continue
+        try:
+            kind, times[at] = _parse(time)
+        except (ValueError, OverflowError):
+            why = "use a number without separators, or a date such as 2026-01-31T12:00:00.5Z"
+            raise broken(at, f"the time {brief(time)} is ambiguous or no time: {why}") from None
+        first = first or kind
+        if kind != first:
+            raise broken(at, f"the time {brief(time)} is {kind}, but the first is {first}: use one kind")
+    return first or "a number"
+
+
+def _parse(time: Any) -> tuple[str, int | Decimal]:
+    """Raises ValueError, OverflowError."""
+    if type(time) is int:
+        return "a number", time
+    if type(time) is float and math.isfinite(time):
+        return "a number", Decimal(repr(time))
+    if not isinstance(time, str):
+        raise ValueError(time)
+    if _NUMBER.fullmatch(time):
+        return "a number", int(time) if time.isdecimal() else Decimal(time)
+    match = _DATE.fullmatch(time)
+    if match is None:
+        raise ValueError(time)
+    day, clock, zone = (match["day"] or "1970-01-01").replace("/", "-"), match["clock"], match["zone"]
+    if match["fraction"] and clock.count(":") == 1:  # minutes and seconds, as spreadsheets shorten it
+        raise ValueError(time)
+    offset = zone if zone and zone[0] in "+-" else "Z"
+    moment = datetime.fromisoformat(f"{day}T{'0' * (clock[1] == ':')}{clock}{offset}")
+    seconds = (moment - _EPOCH) // timedelta(seconds=1)
+    kind = ("a date" if match["day"] else "a time of day") + (" with a zone" if zone else " without a zone")
+    return kind, seconds * 10**9 + int((match["fraction"] or "")[:9].ljust(9, "0"))
+
+
+def _from_zero(
+    times: list[int | None], broken: Callable[[int, str], BrokenHistory], *, shift: bool
+) -> list[int | None]:
+    """Count from the earliest time if `shift` is set or it is negative, and check that all fit 64 bits."""
+    known = [time for time in times if time is not None]
+    earliest, latest = min(known, default=0), max(known, default=0)
+    origin = earliest if shift or earliest < 0 else 0
+    if latest - origin > _INT64_MAX or (not shift and earliest < -_INT64_MAX):
+        extreme = latest if latest > -earliest else earliest
+        raise broken(times.index(extreme), "the time does not fit into 64 bits of nanoseconds")
+    return [None if time is None else time - origin for time in times] if origin else times

@@ -1,0 +1,115 @@
+"""Limits on input, and the error for input that exceeds one. docs/limits.md lists them.
+
+`--limit=NAME=VALUE` changes an adjustable limit. The settings are kept in the environment variable
+`SPLITBRAIN_LIMITS`, so that child processes inherit them. This module imports nothing from splitbrain.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+VARIABLE = "SPLITBRAIN_LIMITS"
+
+_MULTIPLES = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
+
+
+class LimitExceeded(Exception):
+    """Input exceeds a limit. The message is one line that names the place, the limit and the remedy."""
+
+    def __init__(self, place: object, limit: Limit) -> None:
+        super().__init__(place, limit)
+        self.place = str(place)
+        self.limit = limit
+        remedy = f"; raise it with --limit={limit.name}=VALUE" if limit.adjustable else ""
+        self._message = f"{place}: {limit.subject} exceeds the limit of {limit.format()}{remedy}"
+
+    def __str__(self) -> str:
+        return self._message
+
+
+class InvalidSetting(ValueError):
+    """A `--limit` option, or `SPLITBRAIN_LIMITS`, cannot be understood."""
+
+
+@dataclass(frozen=True, slots=True)
+class Limit:
+    """The largest accepted amount of something."""
+
+    name: str
+    subject: str
+    """What is limited, as the subject of "... exceeds the limit"."""
+    default: int
+    unit: str
+    adjustable: bool = False
+
+    @property
+    def value(self) -> int:
+        """The limit in force. Raises InvalidSetting."""
+        return _parse([os.environ.get(VARIABLE, "")]).get(self.name, self.default)
+
+    def check(self, amount: int, place: object) -> None:
+        """Raise LimitExceeded if the amount is over the limit."""
+        if amount > self.value:
+            raise LimitExceeded(place, self)
+
+    def format(self) -> str:
+        """Return the limit in force with its unit: "64 MB"."""
+        value = self.value
+        if self.unit == "bytes" and value % _MULTIPLES["M"] == 0:
+            return f"{value // _MULTIPLES['M']:,} MB"
+        return f"{value:,} {self.unit}"
+
+
+NESTING = Limit("nesting", "the nesting", 100, "levels")
+NUMBER = Limit("number", "a number", 1000, "digits")
+LINE = Limit("line", "a line", 64 << 20, "bytes", adjustable=True)
+UNPACKED = Limit("unpacked", "the unpacked size", 256 << 20, "bytes", adjustable=True)
+
+ALL = (NESTING, NUMBER, LINE, UNPACKED)
+
+ORDINARY_COMPRESSION = 40
+"""Data that is at most this many times its packed size may exceed `UNPACKED`: it is large, but no bomb."""
+
+OPTION_HELP = "change a limit on input, such as line=1G (docs/limits.md); may be repeated"
+
+
+def check_unpacked(unpacked: int, packed: int, place: object) -> None:
+    """Raise LimitExceeded if `packed` bytes must not grow to `unpacked` bytes."""
+    if unpacked > ORDINARY_COMPRESSION * packed:
+        UNPACKED.check(unpacked, place)
+
+
+@contextmanager
+def adjusted(settings: Iterable[str]) -> Iterator[None]:
+    """Apply settings such as "line=1G" within a block, also to child processes. Raises InvalidSetting."""
+    before = os.environ.get(VARIABLE)
+    values = _parse([before or "", *settings])
+    if values:
+        os.environ[VARIABLE] = ",".join(f"{name}={value}" for name, value in values.items())
+    try:
+        yield
+    finally:
+        if before is None:
+            os.environ.pop(VARIABLE, None)
+        else:
+            os.environ[VARIABLE] = before
+
+
+def _parse(settings: Iterable[str]) -> dict[str, int]:
+    values = {}
+    for setting in filter(None, ",".join(settings).split(",")):
+        name, _, amount = setting.strip().partition("=")
+        names = [limit.name for limit in ALL if limit.adjustable]
+        if name not in names:
+            raise InvalidSetting(f"limit {setting!r}: the adjustable limits are {', '.join(names)}")
+        match = re.fullmatch(r"([1-9][0-9]{0,17}) ?([KMGT]?)(?:I?B)?", amount.upper())
+        if match is None:
+            raise InvalidSetting(
+                f"limit {setting!r}: the value is a positive number, such as 5000, 500M or 2G"
+            )
+        values[name] = int(match[1]) * _MULTIPLES[match[2]]
+    return values
