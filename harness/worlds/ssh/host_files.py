@@ -8,9 +8,10 @@ from pathlib import Path
 from splitbrain.harness.worlds import SetupError
 
 FILE_BYTES_MAX = 1 << 20
+LINE_LENGTH_MAX = 16_384
 HOSTS_MAX = 1000
 NESTING_MAX = 16
-"""Of groups, includes and jump hosts. OpenSSH has the same limit for includes."""
+"""Of directories, includes and jump hosts. OpenSSH has the same limit for includes."""
 
 
 def read_text(path: Path) -> str:
@@ -41,6 +42,12 @@ def check_count(count: int, where: str) -> None:
     """Raise SetupError if `count` hosts are too many."""
     if count > HOSTS_MAX:
         raise SetupError(f"{where}: more hosts than the limit of {HOSTS_MAX:,}: list only those of the test")
+
+
+def check_length(line: str, where: str) -> None:
+    """Raise SetupError if the line is too long."""
+    if len(line) > LINE_LENGTH_MAX:
+        raise SetupError(f"{where}: the line is longer than the limit of {LINE_LENGTH_MAX:,} characters")
 
 
 def quote(value: object) -> str:

@@ -15,7 +15,7 @@ from typing import Any
 import yaml
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.ssh.host_files import NESTING_MAX, quote, read_text
+from splitbrain.harness.worlds.ssh.host_files import NESTING_MAX, check_length, quote, read_text
 from splitbrain.harness.worlds.ssh.inventory import Inventory, Variable, Variables
 
 OPTIONS = ("address", "python", "host", "port", "user", "key", "known_hosts", "jump")
@@ -41,7 +41,8 @@ _IGNORED_SUFFIXES = (
 )
 _SECTION = re.compile(r"\[([^\s:\]]+)(?::(\w+))?\]\s*(?:[#;].*)?")
 _YAML_START = re.compile(r"""---|%YAML|\{|- |(?:[^\s:=]+|"[^"]*"|'[^']*') *:(?:\s|$)""")
-_LINE_LENGTH_MAX = 16_384
+_YAML_NODES_MAX = 50_000
+_YAML_NESTING_MAX = 64
 _ITEMS_MAX = 100_000
 """Of host entries and YAML keys. Ranges and aliases let a small file repeat them exponentially often."""
 
@@ -117,8 +118,7 @@ def _parse_ini(inventory: Inventory, path: Path, text: str) -> None:
         where = f"{path}:{number}"
         if not line or line[0] in "#;":
             continue
-        if len(line) > _LINE_LENGTH_MAX:
-            raise SetupError(f"{where}: the line is longer than the limit of {_LINE_LENGTH_MAX:,} characters")
+        check_length(line, where)
         if section := _SECTION.fullmatch(line):
             group, kind = section[1], section[2] or "hosts"
             if kind not in ("hosts", "children", "vars"):
@@ -203,12 +203,23 @@ def _to_value(text: str) -> object:
 
 
 class _Loader(yaml.SafeLoader):  # type: ignore[misc]
-    """A safe loader with Ansible's tags, which records duplicate keys and bounds merged mappings."""
+    """A safe loader with Ansible's tags, which records duplicate keys and bounds its work."""
 
     def __init__(self, text: str) -> None:
         super().__init__(text)
         self.duplicates: list[tuple[int, str]] = []
-        self._keys = 0
+        self._keys = self._nodes = 0
+
+    def fetch_flow_collection_start(self, token: Any) -> None:
+        if self.flow_level == _YAML_NESTING_MAX:  # the scanner takes quadratic time in the depth
+            raise RecursionError
+        super().fetch_flow_collection_start(token)
+
+    def compose_node(self, parent: Any, index: Any) -> Any:
+        self._nodes += 1
+        if self._nodes > _YAML_NODES_MAX:
+            raise ValueError(f"more keys and values than the limit of {_YAML_NODES_MAX:,}")
+        return super().compose_node(parent, index)
 
     def compose_mapping_node(self, anchor: str | None) -> Any:
         node, seen = super().compose_mapping_node(anchor), set()

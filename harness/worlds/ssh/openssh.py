@@ -27,6 +27,8 @@ Settings = Mapping[str, list[str]]
 """The values of each keyword of ssh_config(5), which is in lower case."""
 
 _TIMEOUT_SECONDS = 20
+_HOPS_MAX = 64
+"""For one host. ProxyCommands that name several new hosts each would branch without end."""
 _FLAGS = "1246AaCfGgKkMNnqsTtVvXxYyB:b:c:D:E:e:F:I:i:J:L:l:m:O:o:P:p:Q:R:S:W:w:"
 _FLAG_KEYWORDS = {"-p": "Port", "-l": "User", "-i": "IdentityFile", "-J": "ProxyJump"}
 _DESTINATION = re.compile(
@@ -120,6 +122,7 @@ class Resolver(ExitStack):
         self._texts: dict[Path, str] = {}
         self._copies: dict[Path | None, str] = {}
         self._settings: dict[Target, Settings] = {}
+        self._hops = 0
         self._proxies: set[tuple[str, Host, Path | None]] = set()
 
     def add_config(self, path: Path, text: str) -> None:
@@ -128,7 +131,8 @@ class Resolver(ExitStack):
 
     def resolve(self, name: str, target: Target, where: str, depth: int = 0) -> Host:
         """Return the host that ssh would connect to. Raises SetupError."""
-        if depth > NESTING_MAX:
+        self._hops = self._hops + 1 if depth else 0
+        if depth > NESTING_MAX or self._hops > _HOPS_MAX:
             raise JumpLoop(f"{where}: the jump hosts of {quote(name)} form a loop")
         settings = self._evaluate(target, where)
         host = _to_host(name, target.destination, settings)

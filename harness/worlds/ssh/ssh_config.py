@@ -15,7 +15,7 @@ from glob import glob
 from pathlib import Path
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.ssh.host_files import NESTING_MAX, read_text
+from splitbrain.harness.worlds.ssh.host_files import NESTING_MAX, check_count, check_length, read_text
 
 _LINES_MAX = 100_000
 """With all includes. A few files that include each other several times expand exponentially."""
@@ -70,6 +70,7 @@ def parse(path: Path, text: str) -> list[Directive]:
                 raise SetupError(f"{where}: more lines than the limit of {_LINES_MAX:,}, with the includes")
             if (found := _DIRECTIVE.match(line)) is None:
                 continue
+            check_length(line, where)
             keyword = found[1].lower().replace('"', "")
             opens_block = keyword in ("host", "match")
             directive = Directive(where, keyword, found[2].strip(), outer if opens_block else enclosing)
@@ -101,6 +102,7 @@ def declared_names(directives: Sequence[Directive], notes: list[str]) -> dict[st
         if line.keyword != "host":
             continue
         words = line.words
+        check_count(len(words), line.where)
         negated = [word for word in words if word.startswith("!")]
         for name in words:
             if set(name) & set("*?!") or not has_match(name, ["*", *negated]):
@@ -111,6 +113,7 @@ def declared_names(directives: Sequence[Directive], notes: list[str]) -> dict[st
                 notes.append(f"{line.where}: this Host line is included under a Match: select it by name")
             else:
                 names.setdefault(name, []).append(line)
+        check_count(len(names), line.where)
     return names
 
 

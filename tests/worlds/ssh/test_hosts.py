@@ -228,6 +228,7 @@ def test_encodings_and_line_endings_change_nothing(text, encoding, tmp_path) -> 
         ("all:\n  hosts:\n   a:\n  b: [", "file:4: invalid YAML"),
         pytest.param("all: " + "[" * 600, "nested too deeply", id="deep"),
         ("db[1:999999999]", "more hosts than the limit"),
+        pytest.param("Host a\nProxyCommand " + "ssh " * 5000, "file:2: the line is longer", id="long"),
         ("db[3:1]", "is not a range"),
         ("[db]\n-oProxyCommand", "is not a host name"),
         ("[db]\ndb\x1b[2J", r"'db\\x1b\[2J' is no host"),
@@ -275,6 +276,10 @@ def test_a_selection_takes_groups_names_and_exclusions(tmp_path) -> None:
 
 def test_a_bastion_stays_out_when_a_selection_omits_the_hosts_behind_it(tmp_path) -> None:
     assert listed(write(tmp_path, f"Host db1\n ProxyJump gate\n{GATE}Host db2") + ":!db1") == "db2 me@db2:22"
+
+
+def test_proxy_commands_that_branch_without_end_are_cut_off(tmp_path) -> None:
+    assert listed(write(tmp_path, "Host a\nHost *\nProxyCommand ssh %h.x ssh %h.y")) == "a me@a:22"
 
 
 def test_a_directory_is_one_inventory(tmp_path) -> None:
