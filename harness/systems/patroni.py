@@ -29,8 +29,8 @@ TTL = 20
 """Seconds after which the leader's key expires. Since 3.2 Patroni raises any lower value to 20."""
 PERIOD = 1
 """Seconds from one look around to the next."""
-RETRY = 3
-"""Seconds for which etcd may be silent before a leader gives up."""
+RETRY = 7
+"""Seconds for which etcd may be silent before a leader gives up: a third of the ttl, as by default."""
 START = f"""{postgres.PROGRAMS}
 "$@" &
 exec """
@@ -120,6 +120,7 @@ class Patroni(postgres.Postgres):
             "--initial-advertise-peer-urls": f"http://{address}:2380",
             "--initial-cluster": members,
             "--logger": "zap",
+            "--pre-vote": "true",  # the default since 3.5: a member that rejoins forces no election
         }
         script = START + shlex.join([*_program(options), "patroni.yml"])
         command = ["sh", "-c", script, "sh", "etcd", *(f"{name}={value}" for name, value in etcd.items())]
