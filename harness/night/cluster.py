@@ -40,6 +40,10 @@ class Result(msgspec.Struct):
     """The folders of its runs, as a compressed tar file."""
 
 
+class _UnsafeResult(Exception):
+    """A worker's result names a path outside the run."""
+
+
 class Cluster:
     """Implements `harness.night.process.Machines`."""
 
@@ -86,6 +90,9 @@ class Remote:
             _unpack(result, self._root)
         except OSError as error:
             raise store.unwritable(self._root, error) from error
+        except _UnsafeResult as error:
+            self._died = str(error)
+            return None
         return result.entry
 
     def go_on(self) -> None:
@@ -105,7 +112,7 @@ def _unpack(result: Result, root: Path) -> None:
         for run in result.entry.runs:
             if run.folder is None:
                 continue
-            there, number = run.folder, 1
+            there, number = _relative(run.folder), 1
             first = re.sub(r"(T\d{6})-\d+$", r"\1", there)
             while True:
                 with suppress(FileExistsError):
@@ -113,14 +120,46 @@ def _unpack(result: Result, root: Path) -> None:
                     break
                 number += 1
                 run.folder = f"{first}-{number}"
-            members = [one for one in archive.getmembers() if one.name.startswith(f"{there}/")]
-            for member in members:
-                member.name = member.name.removeprefix(f"{there}/")
             try:
-                archive.extractall(root / run.folder, members, filter="data")
-            except OSError:
+                _extract(archive, there, root / run.folder)
+            except (OSError, _UnsafeResult):
                 shutil.rmtree(root / run.folder, ignore_errors=True)
                 raise
+
+
+def _extract(archive: tarfile.TarFile, folder: str, target: Path) -> None:
+    """Copy the archive's `folder` into `target`, and write nowhere else.
+
+    tarfile's own `filter="data"` needs Python 3.11.4, and Debian 12 has 3.11.2. Owners and special modes are
+    dropped. So are sockets, devices and links that leave the run, which a node's data directory may contain.
+    """
+    inside = target.resolve()
+    links: dict[Path, str] = {}
+    for member in archive.getmembers():
+        if not member.name.startswith(f"{folder}/"):
+            continue
+        path = inside / _relative(member.name.removeprefix(f"{folder}/"))
+        (path if member.isdir() else path.parent).mkdir(parents=True, exist_ok=True)
+        if member.issym():
+            links[path] = member.linkname
+        elif (member.isfile() or member.islnk()) and (content := archive.extractfile(member)):
+            with content, path.open("wb") as file:
+                shutil.copyfileobj(content, file)
+            path.chmod(member.mode & 0o755 | 0o600)
+            os.utime(path, (member.mtime, member.mtime))
+    # Links come last, so that no file is written through one. A link's own directory is never a link.
+    for path, destination in links.items():
+        with suppress(FileExistsError):
+            path.symlink_to(destination)
+    for path in [one for one in links if not Path(os.path.realpath(one)).is_relative_to(inside)]:
+        path.unlink()
+
+
+def _relative(name: str) -> str:
+    """Return the name. Raises _UnsafeResult if it leads out of the directory that it is joined to."""
+    if os.path.isabs(name) or ".." in Path(name).parts:
+        raise _UnsafeResult(f"the worker sent a path outside its run: {name!r}")
+    return name
 
 
 # --- On the worker's machine -------------------------------------------------------------------------------

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import io
 import os
+import shutil
 import tarfile
 import threading
 import time
@@ -25,9 +26,6 @@ from splitbrain.harness.night.conductor import Conductor
 from splitbrain.harness.night.record import EntryRecord, NightRecord, PlanRecord, RunRecord
 from splitbrain.harness.night.work import Job
 from splitbrain.harness.store import StoreError
-
-pytestmark = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
-"""(Locks that these tests leave to the collector.)"""
 
 
 def entry(workload: str = "set", **what: Any) -> EntryRecord:
@@ -77,9 +75,11 @@ def test_what_is_told_while_a_night_ends_is_in_the_record_before_the_process_goe
         on_disk.extend(one.state for one in record.read(folder).entries)
 
     machines: Any = SimpleNamespace(room=lambda: 1, begin=lambda job, output: Slow(job, seen))
-    night = Conductor(record.create(tmp_path, planned(entry())), tmp_path, machines)
+    keeper = record.create(tmp_path, planned(entry()))
+    night = Conductor(keeper, tmp_path, machines)
     assert night._begin()
     night._end()
+    keeper.close()
     assert on_disk == ["done"]
 
 
@@ -115,6 +115,7 @@ def test_what_failed_in_a_night_that_was_killed_comes_first() -> None:
 # --- 4. --resume with a version that has no such option any more
 
 
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # the night's lock stays open
 def test_a_night_of_another_version_is_refused_in_a_sentence(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -142,7 +143,7 @@ def test_results_that_have_no_room_are_told_as_that(tmp_path: Path, monkeypatch:
     def full(*_: Any, **__: Any) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    monkeypatch.setattr(tarfile.TarFile, "extractall", full)
+    monkeypatch.setattr(shutil, "copyfileobj", full)
     machines: Any = SimpleNamespace(room=lambda: 1, begin=lambda job, output: remote(tmp_path, "set-none/x"))
     night = Conductor(record.create(tmp_path, planned(entry())), tmp_path, machines)
     with pytest.raises(StoreError):

@@ -1,0 +1,76 @@
+"""A worker's result is unpacked into its run's folder and nowhere else, on every supported Python."""
+
+import io
+import os
+import tarfile
+from concurrent.futures import Future
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from splitbrain.harness.night.cluster import Remote, Result
+from splitbrain.harness.night.record import EntryRecord, RunRecord
+from splitbrain.harness.night.work import Job
+
+
+def receive(root, members, folder="run"):
+    """Have a worker send an archive of (name, TarInfo attributes); return the error that it ends with."""
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w:gz") as archive:
+        for name, attributes in members:
+            member = tarfile.TarInfo(f"{folder}/{name}")
+            member.size = 0 if "type" in attributes else 4
+            for key, value in attributes.items():
+                setattr(member, key, value)
+            archive.addfile(member, io.BytesIO(b"data"))
+    runs = [RunRecord(folder=folder)]
+    entry = EntryRecord(system="memory", world="memory", workload="set", nemesis="none", seed=7, runs=runs)
+    future = Future()
+    future.set_result(msgspec.msgpack.encode(Result(entry, packed.getvalue())))
+    worker = Remote(
+        SimpleNamespace(submit=lambda *_, **__: future), Job(entry=entry, store=str(root), seconds=1)
+    )
+    worker.heard()
+    return worker.end()
+
+
+def link(destination):
+    return {"type": tarfile.SYMTYPE, "linkname": str(destination)}
+
+
+def test_files_and_inner_links_arrive_without_special_modes(tmp_path):
+    members = [
+        ("nodes/n1/log", {"mode": 0o4777, "mtime": 1000}),
+        ("empty", {"type": tarfile.DIRTYPE}),
+        ("soft", link("nodes/n1/log")),
+        ("hard", {"type": tarfile.LNKTYPE, "linkname": "run/nodes/n1/log"}),
+        ("pipe", {"type": tarfile.FIFOTYPE}),
+    ]
+    assert receive(tmp_path, members) is None
+    run = tmp_path / "run"
+    assert sorted(os.listdir(run)) == ["empty", "hard", "nodes", "soft"]
+    assert (run / "soft").read_text() == (run / "hard").read_text() == "data"
+    status = (run / "nodes/n1/log").stat()
+    assert (status.st_mode & 0o7777, status.st_mtime) == (0o755, 1000)
+
+
+def test_links_that_leave_the_run_are_dropped_and_never_written_through(tmp_path):
+    members = [
+        ("out", link(tmp_path)),
+        ("out/file", {}),
+        ("up", link("..")),
+        ("here", link(".")),
+        ("around", link("here/..")),
+    ]
+    assert receive(tmp_path, members) is None
+    assert os.listdir(tmp_path) == ["run"]
+    assert sorted(os.listdir(tmp_path / "run")) == ["here", "out"]
+    assert not (tmp_path / "run" / "out").is_symlink()
+
+
+@pytest.mark.parametrize(("folder", "name"), [("run", "../../file"), ("run", "{}/file"), ("../run", "file")])
+def test_a_path_outside_the_run_is_refused(folder, name, tmp_path):
+    error = receive(tmp_path / "store", [(name.format(tmp_path), {})], folder)
+    assert "outside its run" in error
+    assert [path for path in tmp_path.rglob("*") if path.name != "store"] == []
