@@ -23,7 +23,7 @@ from splitbrain.harness.run import Problem, run_in
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.test import Test
 from splitbrain.harness.test import followers as followers_of
-from splitbrain.harness.worlds import Cluster, Configurable, SetupError, World
+from splitbrain.harness.worlds import Cluster, Configurable, Delivering, SetupError, World
 
 
 class Missing(Exception):
@@ -91,6 +91,8 @@ def _drive(
     progress = Progress(test.name, test.nemesis.marks, terminal)
     if isinstance(world, Configurable):
         world.tell = progress.say
+    if isinstance(world, Delivering):
+        world.packages = test.system.packages
     phases = Phases(progress)
     followers = followers_of(test) if stop_on_violation else ()
 

@@ -145,7 +145,7 @@ class Cluster(Protocol):
         ...
 
     def python(self, node: str) -> Sequence[str]:
-        """The command that runs Python on the node, with this project's agent: `-m splitbrain.impl`."""
+        """The command that runs Python on the node, with splitbrain and the system's `packages`."""
         ...
 
     async def write(self, node: str, name: str, data: bytes) -> None:
@@ -470,6 +470,14 @@ class OnDemand(Protocol):
 
     needed: frozenset[str]
     """The capabilities that the next cluster's nemesis will ask for."""
+
+
+@runtime_checkable
+class Delivering(Protocol):
+    """A world whose nodes have their own file system, so that Python packages must be sent to them."""
+
+    packages: tuple[str, ...]
+    """Import names of the packages that the next cluster's `python` can import, with their dependencies."""
 
 
 @runtime_checkable

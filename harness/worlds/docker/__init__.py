@@ -13,7 +13,8 @@ be on another machine. A run has
 The system's process is a child of its node's init. So it is killed, paused and started as in `netns`, with
 all that it left behind, while the container stays: with its network, its files, and its place in the cuts. An
 image needs nothing for that. Init and hub are Python, and what they need of it is put into each image
-(`machine`, `images`).
+(`machine`, `images`). The image of this project also gets the system's Python packages (`packages`). A
+Dockerfile is built by BuildKit where possible (`buildkit`), and else by the old builder (`dockerignore`).
 
 The harness is attached to the standard streams of each container (`engine`, `carrier`). A container ends
 with its stream, whatever ended that, and the hub takes its rules along. That is the watchdog: a harness that

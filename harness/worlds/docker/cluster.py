@@ -62,7 +62,7 @@ _WITH_DISKS: Mapping[str, Sequence[str]] = {
 class Docker:
     """The world as `--world=docker` finds it.
 
-    Implements `Configurable`, `OnDemand`, `Varied`, `Adopting`, `Shaping` and `Cleanable`, too.
+    Implements `Configurable`, `OnDemand`, `Delivering`, `Varied`, `Adopting`, `Shaping` and `Cleanable`, too.
     """
 
     name = "docker"
@@ -75,6 +75,7 @@ class Docker:
         containers: those that are to be adopted, joined by commas; None: all nodes are made."""
         self.tell: Callable[[str], None] = lambda line: None
         self.needed: frozenset[str] = frozenset()
+        self.packages: tuple[str, ...] = ()
 
     @property
     def adopts(self) -> bool:
@@ -167,6 +168,8 @@ class Docker:
             own = image = await on_thread(images.own, engine, self.tell)
             if (named := self.options["image"]) is not None:
                 image = await on_thread(images.foreign, engine, own, named, self.tell)
+            elif containers is None:
+                image = await on_thread(images.with_packages, engine, own, self.packages, self.tell)
         except BaseException:
             engine.close()
             raise

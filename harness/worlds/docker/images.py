@@ -10,17 +10,18 @@ import hashlib
 import io
 import json
 import os
+import sysconfig
 import tarfile
 import tempfile
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import IO
 
 from splitbrain import ROOT
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.docker import machine
+from splitbrain.harness.worlds.docker import buildkit, dockerignore, machine, packages
 from splitbrain.harness.worlds.docker.engine import IMAGE, Engine
 
 _OWN = "splitbrain"
@@ -85,6 +86,24 @@ def own(engine: Engine, tell: Callable[[str], None]) -> Image:
     return Image(name, "", dict(os.environ), loader, tuple(folders))
 
 
+def with_packages(engine: Engine, base: Image, names: Sequence[str], tell: Callable[[str], None]) -> Image:
+    """Return our own image `base`, with these Python packages and their dependencies installed in it."""
+    if not (files := packages.files_with_dependencies(packages.require(names))):
+        return base
+    paths = [path for path, _ in files]
+    name = f"{base.name}-{machine.fingerprint(paths)}"
+    if not engine.has_image(name):
+        site = sysconfig.get_path("purelib")
+        with tempfile.TemporaryFile() as context:
+            with tarfile.open(fileobj=context, mode="w") as tar:
+                _add_text(tar, "Dockerfile", f"FROM {base.name}\nCOPY libraries/ /\nCOPY site/ {site}/\n")
+                machine.pack(tar, "libraries", sorted(machine.libraries([machine.python(), *paths])[1]))
+                for path, relative in files:
+                    tar.add(os.path.realpath(path), f"site/{relative}", recursive=False)
+            _build(engine, name, context, tell)
+    return replace(base, name=name)
+
+
 def foreign(engine: Engine, base: Image, wanted: str, tell: Callable[[str], None]) -> Image:
     """One by name, or made by a Dockerfile (`wanted` is its path, or its folder's). `base` is our own."""
     path = Path(wanted)
@@ -112,11 +131,33 @@ def foreign(engine: Engine, base: Image, wanted: str, tell: Callable[[str], None
 def _made_by(engine: Engine, dockerfile: Path, tell: Callable[[str], None]) -> str:
     """Build it, as `docker build` does: the engine knows by itself what has changed."""
     name = f"{_FOREIGN}:{hashlib.sha256(str(dockerfile.resolve()).encode()).hexdigest()[:12]}"
-    with tempfile.TemporaryFile() as context:
-        with tarfile.open(fileobj=context, mode="w") as tar:
-            tar.add(dockerfile.parent, ".")
-        _build(engine, name, context, tell, dockerfile.name)
+    try:
+        tell(f"building {dockerfile}")
+        buildkit.build(engine, name, dockerfile, _every(_SAID_SECONDS, tell))
+    except buildkit.Unavailable as reason:
+        _build_without_buildkit(engine, name, dockerfile, tell, str(reason))
     return name
+
+
+def _build_without_buildkit(
+    engine: Engine, name: str, dockerfile: Path, tell: Callable[[str], None], reason: str
+) -> None:
+    with tempfile.TemporaryFile() as context:
+        try:
+            with tarfile.open(fileobj=context, mode="w") as tar:
+                for path in dockerignore.context_files(dockerfile):
+                    tar.add(dockerfile.parent / path, path, recursive=False)
+        except OSError as error:
+            raise SetupError(
+                f"{dockerfile} cannot be built: {error}. Files that .dockerignore lists are not read"
+            ) from error
+        try:
+            _build(engine, name, context, tell, dockerfile.name)
+        except SetupError as error:
+            raise SetupError(
+                f"{str(error).rstrip()}\nBuildKit was not used, because {reason}. If {dockerfile} needs it, "
+                "install Docker with its buildx plugin, or give --image the name of a built image"
+            ) from error
 
 
 def _build(

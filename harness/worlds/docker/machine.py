@@ -1,4 +1,4 @@
-"""What of this machine goes into an image: a Python, the agent with what it imports, and a shell.
+"""What of this machine goes into an image: a Python, the agent, and a shell.
 
 An image that is made of this machine's own files needs no registry and no network, and is the very code that
 is being worked on. Every file has the path that it has here, so that a command line that works here works
@@ -28,8 +28,6 @@ PREFIX = "/splitbrain"
 """Where these files are in an image that is not made of them."""
 
 _PACKAGES = ("__init__.py", "harness", "impl")
-IMPORTED = ("httptools", "msgpack", "msgspec", "sortedcontainers", "uvicorn", "uvloop")
-"""What the agent imports, but for what these need themselves."""
 
 _PROGRAMS = (
     *("sh", "bash", "env", "true", "false", "id", "sleep", "timeout", "date", "ps", "kill", "nproc"),
@@ -73,7 +71,10 @@ def programs() -> tuple[str, ...]:
         files.add(str(configuration))
     stdlib = sysconfig.get_path("stdlib")
     files.update(file for file in _files(stdlib) if not _UNUSED.match(file))
-    for distribution in distributions():
+    # The installed splitbrain, not the metadata of a clone that happens to be the current directory.
+    for distribution in importlib.metadata.distributions(
+        name="splitbrain", path=[sysconfig.get_path("purelib")]
+    ):
         located = (str(distribution.locate_file(file)) for file in distribution.files or ())
         files.update(os.path.normpath(path) for path in located if os.path.isfile(path))
     return tuple(sorted(files))
@@ -140,29 +141,6 @@ def _files(path: str) -> Iterator[str]:
 def _is_binary(path: str) -> bool:
     with open(path, "rb") as file:
         return file.read(4) == b"\x7fELF"
-
-
-def distributions() -> list[importlib.metadata.Distribution]:
-    """The installed ones of `IMPORTED`, with all that they need, and what leads to our own packages."""
-    # Not in a clone, which has metadata of ours, too, if that is the current directory.
-    installed = {
-        _normal(distribution.name): distribution
-        for distribution in importlib.metadata.distributions(path=[sysconfig.get_path("purelib")])
-    }
-    found = {"splitbrain"} & installed.keys()
-    wanted = set(IMPORTED)
-    while wanted:
-        # What is not there is for another platform.
-        name = wanted.pop()
-        if name in installed and name not in found:
-            found.add(name)
-            needs = [need for need in installed[name].requires or () if "extra ==" not in need]
-            wanted.update(_normal(re.split(r"[^\w.-]", need, maxsplit=1)[0]) for need in needs)
-    return [installed[name] for name in sorted(found)]
-
-
-def _normal(name: str) -> str:
-    return re.sub(r"[-_.]+", "-", name).lower()
 
 
 def _nftables() -> str:

@@ -32,6 +32,7 @@ from splitbrain.harness.worlds import (
     shapes,
 )
 from splitbrain.harness.worlds.clients import ClientHost
+from splitbrain.harness.worlds.docker import packages
 from splitbrain.harness.worlds.docker.carrier import HarnessEnd, read_frame
 from splitbrain.harness.worlds.netns_control import Host, numbered
 from splitbrain.harness.worlds.on_disks import DISKS, ROT, OnDisks
@@ -73,7 +74,7 @@ _CLOCK_SECONDS_MAX = 2.0
 class Ssh:
     """The world as `--world=ssh --hosts=...` finds it.
 
-    Implements `Configurable`, `OnDemand`, `Varied`, `Shaping` and `Cleanable`.
+    Implements `Configurable`, `OnDemand`, `Delivering`, `Varied`, `Shaping` and `Cleanable`.
     """
 
     name = "ssh"
@@ -85,6 +86,7 @@ class Ssh:
         """clocks: whose are set off: the `hosts`' own; None: those of their processes."""
         self.tell: Callable[[str], None] = lambda line: None
         self.needed: frozenset[str] = frozenset()
+        self.packages: tuple[str, ...] = ()
 
     def missing(self) -> str | None:
         try:
@@ -156,7 +158,10 @@ class Ssh:
             self.tell(line)
         remotes = {node: Remote(node, host) for node, host in zip(nodes, there, strict=False)}
         disks = bool(self.needed & DISKS)
-        cluster = SshCluster(remotes, directory, self.tell, disks=disks, own_clocks=self._own_clocks)
+        wanted = await on_thread(packages.require, self.packages)
+        cluster = SshCluster(
+            remotes, directory, self.tell, disks=disks, own_clocks=self._own_clocks, wanted=wanted
+        )
         try:
             await cluster._boot()
         except BaseException:
@@ -209,11 +214,13 @@ class _Machine:
     """The address at which this machine's own connections reach any port of it, if they do."""
     visitor: str | None
     """The address from which they come."""
+    wanted: Sequence[packages.Package]
+    """The Python packages that the system needs there."""
 
     @cached_property
     def agent(self) -> Sequence[delivery.Folder]:
         """What this project's agent needs there."""
-        return delivery.agent(), delivery.libraries(self.kind)
+        return delivery.agent(), delivery.libraries(self.wanted, self.kind)
 
 
 class SshCluster(OnDisks):
@@ -229,14 +236,17 @@ class SshCluster(OnDisks):
         *,
         disks: bool,
         own_clocks: bool,
+        wanted: Sequence[packages.Package],
     ) -> None:
-        """`own_clocks`: whether the hosts' own clocks are set off, and not those of their processes."""
+        """`own_clocks`: whether the hosts' own clocks are set off, and not those of their processes.
+        `wanted`: the packages that `python` can import on the hosts."""
         super().__init__(tuple(remotes), directory)
         self.run_name = uuid.uuid4().hex[:8]
         self._remotes = remotes
         self._disks = disks
         self._tell = tell
         self._own_clocks = own_clocks
+        self._wanted = wanted
         self._machines: dict[str, _Machine] = {}
         self._addresses: dict[str, str] = {}
         self._lines: dict[str, Line] = {}
@@ -336,7 +346,7 @@ class SshCluster(OnDisks):
         visitor = self._knock(remote, greeting)
         direct = remote.peer if visitor is not None else None
         self._machines[node] = _Machine(
-            said["kind"], said["address"], said["port"], greeting, direct, visitor
+            said["kind"], said["address"], said["port"], greeting, direct, visitor, self._wanted
         )
 
     def _remember(self, remote: Remote) -> None:

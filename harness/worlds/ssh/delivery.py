@@ -2,7 +2,7 @@
 
     harness      our own programs there: `boot` starts them
     impl         this project's agent
-    libraries    what the agent imports
+    libraries    the Python packages that the system declares
     client.*     what somebody's client imports, there behind a node's links
 
 Hosts need no Internet. Where one has this machine's kind of Python, it gets the files that are installed
@@ -11,10 +11,7 @@ here; otherwise pip gets wheels for it, here.
 
 from __future__ import annotations
 
-import functools
 import hashlib
-import importlib.metadata
-import importlib.util
 import io
 import os
 import platform
@@ -24,14 +21,14 @@ import tarfile
 import tempfile
 import threading
 import zipfile
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from splitbrain import ROOT
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.docker import machine
+from splitbrain.harness.worlds.docker import machine, packages
 from splitbrain.harness.worlds.ssh import boot
 
 _packed_once: dict[str, bytes] = {}
@@ -80,59 +77,62 @@ def _of_files(kind: str, files: Sequence[tuple[str, str]]) -> Folder:
     return Folder(f"{kind}-{machine.fingerprint([path for path, _ in files])}", lambda: _packed(files))
 
 
-def libraries(kind: Mapping[str, Any]) -> Folder:
-    """What the agent imports, for a host of this kind, as `boot` tells it."""
-    wanted = [one for one in machine.distributions() if one.name != "splitbrain"]
-    return _of_distributions("libraries", wanted, machine.IMPORTED, kind)
+def libraries(wanted: Sequence[packages.Package], kind: Mapping[str, Any]) -> Folder:
+    """Return the packages with their dependencies, for a host of this kind, as `boot` reports it."""
+    if _is_ours(kind):
+        return _of_files(f"libraries.{kind['implementation']}", packages.files_with_dependencies(wanted))
+    return _of_wheels("libraries", wanted, kind)
 
 
 def module(name: str, kind: Mapping[str, Any]) -> Folder | None:
-    """What has the module, for a host of this kind; None if there is no such here, or Python brings it."""
-    spec = importlib.util.find_spec(name)
-    if spec is None or name in sys.stdlib_module_names:
+    """Return the module's package for a host of this kind; None if it is missing or part of Python."""
+    if (package := packages.find(name)) is None:
         return None
-    # A package may have no file of its own, and be in several folders.
-    places = [Path(place) for place in spec.submodule_search_locations or [spec.origin or name]]
-    for distribution in _providers().get(name, ()):
-        found = importlib.metadata.distribution(distribution)
-        # Of one that is installed to be edited there is only a pointer to its sources.
-        if any(Path(path).is_relative_to(place) for place in places for path, _ in _installed(found)):
-            return _of_distributions(f"client.{distribution}", [found], [distribution], kind)
-    files = [
-        (str(path), str(path.relative_to(place.parent)))
-        for place in places
-        for path in ([place] if place.is_file() else sorted(place.rglob("*")))
-        if path.is_file() and path.parent.name != "__pycache__"
-    ]
-    return _of_files(f"client.{name}", files)
-
-
-@functools.cache
-def _providers() -> Mapping[str, list[str]]:
-    """Which distributions bring a module."""
-    return importlib.metadata.packages_distributions()
-
-
-def _of_distributions(
-    name: str,
-    distributions: Sequence[importlib.metadata.Distribution],
-    wanted: Sequence[str],
-    kind: Mapping[str, Any],
-) -> Folder:
-    """These, as they are installed here; or for another kind of host wheels of those `wanted`, with all that
-    they need there. SetupError if there are none."""
+    if package.distribution is None:
+        return _of_files(f"client.{name}", package.files)
     if _is_ours(kind):
-        files = [file for one in distributions for file in _installed(one)]
-        return _of_files(f"{name}.{kind['implementation']}", files)
-    versions = {one.name: one.version for one in distributions}
-    digest = hashlib.sha256(repr((sorted(versions.items()), sorted(kind.items()))).encode())
+        return _of_files(f"client.{package.distribution.name}.{kind['implementation']}", package.files)
+    return _of_wheels(f"client.{package.distribution.name}", [package], kind)
+
+
+def _of_wheels(name: str, wanted: Sequence[packages.Package], kind: Mapping[str, Any]) -> Folder:
+    """Return the packages as wheels for another kind of host. Packing raises SetupError if there are none."""
+    pins = {
+        one.name: f"{one.distribution.name}=={one.distribution.version}" for one in wanted if one.distribution
+    }
+    plain = [file for one in wanted if one.distribution is None for file in one.files]
+    contents = sorted(pins.values()), machine.fingerprint(path for path, _ in plain), sorted(kind.items())
 
     def pack() -> bytes:
         with tempfile.TemporaryDirectory() as folder:
-            _get_wheels(kind, [f"{one}=={versions[one]}" for one in wanted], folder)
-            return _packed((str(path), os.path.relpath(path, folder)) for path in Path(folder).rglob("*"))
+            if pins:
+                _get_available_wheels(kind, pins, folder)
+            unpacked = [(str(path), os.path.relpath(path, folder)) for path in Path(folder).rglob("*")]
+            return _packed([*unpacked, *plain])
 
-    return Folder(f"{name}-{digest.hexdigest()[:12]}", pack)
+    return Folder(f"{name}-{hashlib.sha256(repr(contents).encode()).hexdigest()[:12]}", pack)
+
+
+def _get_available_wheels(kind: Mapping[str, Any], pins: Mapping[str, str], folder: str) -> None:
+    """Unpack the wheel for each import name in `pins`. Raises SetupError if pip finds none at all.
+
+    An agent may import a package only for some feature, and google-re2 has no wheel for musl. So a package
+    without a wheel becomes a module that raises an ImportError with the reason.
+    """
+    try:
+        _get_wheels(kind, list(pins.values()), folder)
+    except SetupError:
+        if len(pins) == 1:
+            raise
+        failures = 0
+        for name, pin in pins.items():
+            try:
+                _get_wheels(kind, [pin], folder)
+            except SetupError as error:
+                failures += 1
+                Path(folder, f"{name}.py").write_text(f"raise ImportError({str(error)!r})\n")
+        if failures == len(pins):
+            raise
 
 
 def _is_ours(kind: Mapping[str, Any]) -> bool:
@@ -148,14 +148,6 @@ def _is_ours(kind: Mapping[str, Any]) -> bool:
 
 def _numbers(version: str) -> list[int]:
     return [int(number) for number in version.split(".") if number.isdigit()]
-
-
-def _installed(distribution: importlib.metadata.Distribution) -> Iterator[tuple[str, str]]:
-    """Its files, and where they are on Python's path."""
-    for file in distribution.files or ():
-        path = str(distribution.locate_file(file))
-        if ".." not in file.parts and os.path.isfile(path):
-            yield path, str(file)
 
 
 def _packed(files: Iterable[tuple[str, str]]) -> bytes:
@@ -184,7 +176,7 @@ def _get_wheels(kind: Mapping[str, Any], wanted: Sequence[str], folder: str) -> 
     )
     if done.returncode:
         raise SetupError(
-            f"pip has no wheels of the agent's libraries for Python {major}.{minor} on {kind['machine']}: "
+            f"pip has no wheels of {', '.join(wanted)} for Python {major}.{minor} on {kind['machine']}: "
             f"{done.stderr.strip().rpartition(chr(10))[2]}"
         )
     for wheel in Path(folder).glob("*.whl"):

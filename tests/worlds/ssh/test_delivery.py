@@ -13,7 +13,9 @@ from typing import Any
 
 import pytest
 
+from splitbrain import Proconsul
 from splitbrain.harness.worlds import ClientError, SetupError
+from splitbrain.harness.worlds.docker import packages
 from splitbrain.harness.worlds.ssh import delivery
 from splitbrain.harness.worlds.ssh.cluster import SshCluster
 from tests.worlds.ssh.clients import Needy
@@ -34,9 +36,9 @@ def library(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     folder = tmp_path / "library"
     folder.mkdir()
     monkeypatch.syspath_prepend(str(folder))
-    delivery._providers.cache_clear()
+    packages._providers.cache_clear()
     yield folder
-    delivery._providers.cache_clear()
+    packages._providers.cache_clear()
 
 
 def install(library: Path, name: str, *files: str) -> None:
@@ -80,10 +82,45 @@ def test_a_folder_without_init_goes_over(library: Path) -> None:
     assert names_in(delivery.module("mine", KIND)) == ["mine/client.py"]
 
 
+def test_declared_packages_go_over_with_their_dependencies_and_nothing_else(library: Path) -> None:
+    for name in ("wanted", "needed", "optional", "plain", "other"):
+        (library / f"{name}.py").touch()
+        if name != "plain":
+            install(library, name, f"{name}.py")
+    with (library / "wanted-0.1.dist-info" / "METADATA").open("a") as metadata:
+        for requirement in ("needed>=0.1", "optional; extra == 'more'", "absent; os_name == 'nt'"):
+            metadata.write(f"Requires-Dist: {requirement}\n")
+    folder = delivery.libraries(packages.require(["wanted", "plain", "json"]), KIND)
+    assert names_in(folder) == ["needed.py", "plain.py", "wanted.py"]
+
+
+def test_a_declared_package_that_is_not_installed_is_named() -> None:
+    with pytest.raises(SetupError, match=r"lists 'no_such_package'.*install it"):
+        packages.require(["no_such_package"])
+
+
+def test_a_package_without_a_wheel_fails_only_when_it_is_imported(monkeypatch, tmp_path) -> None:
+    def get_wheels(kind, wanted, folder):
+        if "re2==1" in wanted:
+            raise SetupError("no wheel of re2")
+        Path(folder, "dns.py").touch()
+
+    monkeypatch.setattr(delivery, "_get_wheels", get_wheels)
+    delivery._get_available_wheels(KIND, {"dns": "dns==1", "re2": "re2==1"}, str(tmp_path))
+    assert (tmp_path / "dns.py").exists()
+    with pytest.raises(ImportError, match="no wheel of re2"):
+        exec((tmp_path / "re2.py").read_text())
+
+
 def test_another_python_has_libraries_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
-    before = delivery.libraries(KIND).name
+    before = delivery.libraries(packages.require(Proconsul.packages), KIND).name
     monkeypatch.setattr(sys, "implementation", SimpleNamespace(cache_tag="cpython-399"))
-    assert delivery.libraries({**KIND, "implementation": "cpython-399"}).name != before
+    assert (
+        delivery.libraries(
+            packages.require(Proconsul.packages), {**KIND, "implementation": "cpython-399"}
+        ).name
+        != before
+    )
 
 
 @pytest.mark.nightly
@@ -92,9 +129,14 @@ def test_a_host_of_another_kind_gets_wheels_of_its_own(machine: str, libc: list[
     if "\t00000000\t" not in ROUTES.read_text():
         pytest.skip("pip needs the network outside: `.ci/run --nightly` does this test there")
     kind = {"python": [3, 12], "implementation": "cpython-312", "machine": machine, "libc": libc}
-    folder = delivery.libraries(kind)
-    assert folder.name != delivery.libraries({**kind, "machine": "ppc64le"}).name
-    assert len(folder.packed()) > 100_000
+    folder = delivery.libraries(packages.require(Proconsul.packages), kind)
+    assert (
+        folder.name
+        != delivery.libraries(packages.require(Proconsul.packages), {**kind, "machine": "ppc64le"}).name
+    )
+    names = names_in(folder)
+    assert {"msgspec/__init__.py", "cryptography/__init__.py", "dns/__init__.py"} <= {*names}
+    assert {"re2/__init__.py", "re2.py"} & {*names}
 
 
 def test_a_library_that_cannot_be_had_is_an_error_and_not_silence(

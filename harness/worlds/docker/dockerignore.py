@@ -1,0 +1,81 @@
+"""Selects the files of a build context as `docker build` does, for builds without the `docker` command.
+
+The rules are those of github.com/moby/patternmatcher: a pattern is relative to the context, it also matches
+everything below a directory that it matches, `!` includes again, and the last matching pattern decides. The
+SDK's own matcher is not used because it ignores case.
+"""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+from splitbrain.harness.worlds import SetupError
+
+_TOKEN = re.compile(r"\*\*/?|\\.|\[(?:\\.|[^\]\\])+\]|.")
+
+
+def context_files(dockerfile: Path) -> Iterator[str]:
+    """Yield the context's files and directories, relative to it. Raises SetupError for a bad pattern."""
+    rules = _read_rules(dockerfile)
+    context = dockerfile.parent
+
+    def walk(directory: str) -> Iterator[str]:
+        for name in sorted(os.listdir(context / directory)):
+            path = posixpath.join(directory, name)
+            last = max((i for i, (pattern, _) in enumerate(rules) if pattern.fullmatch(path)), default=None)
+            is_ignored = last is not None and rules[last][1] is None and path != dockerfile.name
+            if not is_ignored:
+                yield path
+            # An ignored directory may be huge or unreadable: enter it only for an exception below it.
+            exceptions = (start for _, start in rules[last:] if start is not None)
+            may_matter = not is_ignored or any(_overlaps(start, f"{path}/") for start in exceptions)
+            if may_matter and (context / path).is_dir() and not (context / path).is_symlink():
+                yield from walk(path)
+
+    return walk("")
+
+
+def _overlaps(one: str, other: str) -> bool:
+    return one.startswith(other) or other.startswith(one)
+
+
+def _read_rules(dockerfile: Path) -> list[tuple[re.Pattern[str], str | None]]:
+    """Return each pattern, and for an exception the literal text that it starts with."""
+    candidates = (dockerfile.with_name(name) for name in (f"{dockerfile.name}.dockerignore", ".dockerignore"))
+    if (file := next((one for one in candidates if one.is_file()), None)) is None:
+        return []
+    rules = []
+    for number, line in enumerate(file.read_text("utf-8-sig", "surrogateescape").split("\n"), 1):
+        if line.startswith("#") or not (line := line.strip()):
+            continue
+        pattern = posixpath.normpath(line.removeprefix("!").strip()).lstrip("/")
+        try:
+            if line == "!":
+                raise re.error("an exception needs a pattern")
+            compiled = re.compile(_translate(pattern) + "(/.*)?", re.DOTALL)
+        except re.error as error:
+            raise SetupError(
+                f"{file}, line {number}: {line!r} is not a valid pattern: {error.msg}"
+            ) from error
+        rules.append((compiled, re.split(r"[*?\[\\]", pattern)[0] if line.startswith("!") else None))
+    return rules
+
+
+def _translate(pattern: str) -> str:
+    """Return the regular expression for a pattern. Raises re.error."""
+    parts = []
+    for match in _TOKEN.finditer(pattern):
+        token = match.group()
+        if token.startswith("**"):
+            parts.append(".*" if match.end() == len(pattern) else "(.*/)?")
+        elif token in ("[", "\\"):
+            raise re.error(f"{token} is incomplete")
+        elif token.startswith("["):
+            parts.append(token)
+        else:
+            parts.append({"*": "[^/]*", "?": "[^/]"}.get(token, re.escape(token[-1])))
+    return "".join(parts)
