@@ -1,13 +1,16 @@
-"""Which tests may run side by side."""
+"""Settings of all tests: which run side by side, which only at night, and which again as root."""
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+
+from tests import privileges
 
 HERE = Path(__file__).parent
 
@@ -50,6 +53,27 @@ def pytest_xdist_auto_num_workers() -> int:
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", f"nightly: takes long, and CI has one like it: {NIGHTLY}=1 runs it")
     config.addinivalue_line("markers", "alone: measures time or the machine: nothing else runs beside it")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item):
+    report = yield
+    privileges.record(item, report)
+    return report
+
+
+@pytest.hookimpl(wrapper=True, trylast=True)
+def pytest_runtest_teardown(item, nextitem):
+    """Collect the garbage of tests that may leave files open, or its ResourceWarning fails a later test."""
+    try:
+        return (yield)
+    finally:
+        if _may_leave_files_open(item) and not (nextitem and _may_leave_files_open(nextitem)):
+            gc.collect()
+
+
+def _may_leave_files_open(item):
+    return any("PytestUnraisable" in mark.args[0] for mark in item.iter_markers("filterwarnings"))
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:

@@ -15,6 +15,7 @@ from splitbrain.harness import registry
 from splitbrain.harness.store import Results, read_results
 from splitbrain.harness.verdict import Verdict
 from tests import sessions
+from tests.privileges import require_fuse
 
 ROOT = Path(__file__).parents[2]
 
@@ -42,10 +43,12 @@ Suite = Callable[..., Run]
 
 @pytest.fixture
 def suite(tmp_path: Path) -> Suite:
-    """Run the suite with some options. Fails, and does not skip, where the machine cannot do it."""
+    """Run the suite with some options. Fails where the machine cannot do it; only disk faults skip."""
 
     def run(*options: str) -> Run:
         done = sessions.run("harness/", f"--store={tmp_path}", *options, cwd=ROOT)
+        if done.returncode == pytest.ExitCode.USAGE_ERROR and "/dev/fuse" in done.stdout + done.stderr:
+            require_fuse()
         return Run(done.returncode, done.stdout + done.stderr, tmp_path)
 
     return run

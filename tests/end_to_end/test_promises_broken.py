@@ -12,6 +12,8 @@ from typing import Any
 import pytest
 import real_mutants
 
+from tests.privileges import require_fuse
+
 
 def found_stale_as_allowed(run: Any) -> None:
     """It had its chances, the checker saw them taken, and nobody is accused."""
@@ -69,6 +71,7 @@ def test_etcd_loses_acknowledged_writes_by_a_power_cut_unless_it_syncs(
 )
 def test_a_bug_of_proconsul_that_takes_a_harsh_fault_is_found(bug: real_mutants.Mutant) -> None:
     """Chance decides what a power cut takes, and which bit changes."""
+    require_fuse()
     assert "not in" not in real_mutants.row(bug, runs=10)
 
 

@@ -24,11 +24,14 @@ from splitbrain.harness.worlds.netns import Netns
 from splitbrain.harness.worlds.on_disks import DISKS
 from splitbrain.nemesis.process import Power
 from tests.nemesis.test_packages import ALL, Watched, on_cluster, package, starts
+from tests.privileges import require_fuse
 
 # Disks
 
 
 def test_a_power_cut_says_on_whose_disk_nothing_was_ever_written(tmp_path: Path) -> None:
+    require_fuse()
+
     async def work() -> None:
         world = Netns()
         world.needed = DISKS

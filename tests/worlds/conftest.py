@@ -12,6 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.worlds.on_disks import DISKS
+from tests.privileges import require_fuse
+
 MARK = "SPLITBRAIN_TEST_MARK"
 """An environment variable that a harness hands down to everything it starts."""
 
@@ -138,6 +141,8 @@ def marked_harness(tmp_path: Path) -> Iterator[Callable[[], MarkedHarness]]:
     started: list[MarkedHarness] = []
 
     def start(*needed: str) -> MarkedHarness:
+        if DISKS.intersection(needed):
+            require_fuse()
         started.append(MarkedHarness(tmp_path, *needed))
         return started[-1]
 

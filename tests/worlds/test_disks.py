@@ -19,6 +19,7 @@ from splitbrain.harness.worlds import conformance, fuse, rot, unsynced
 from splitbrain.harness.worlds.netns import Netns, NetnsCluster
 from splitbrain.harness.worlds.on_disks import DISKS
 from splitbrain.harness.worlds.unsynced import SECTOR_BYTES, Content, Names
+from tests.privileges import require_fuse
 from tests.worlds.lent import Lent
 from tests.worlds.power_cuts import is_between
 
@@ -27,6 +28,8 @@ OPERATIONS = Path(__file__).parent / "file_operations.py"
 
 def with_disks(directory: Path, body: Callable[[NetnsCluster], Awaitable[None]]) -> None:
     """On a cluster of one node, whose disk can be harmed."""
+
+    require_fuse()
 
     async def scenario() -> None:
         world = Netns()
@@ -43,6 +46,7 @@ def with_disks(directory: Path, body: Callable[[NetnsCluster], Awaitable[None]])
 @pytest.fixture(scope="module")
 def lent() -> Iterator[Callable[[conformance.Check, Path], None]]:
     """Does a check on a cluster that it leaves to the next one."""
+    require_fuse()
     world = Netns()
     world.needed = DISKS
     lent = Lent(world)

@@ -19,14 +19,21 @@ import uvloop
 
 from splitbrain.harness.worlds import InjectionError, SetupError, conformance, netns, netns_init, netns_node
 from splitbrain.harness.worlds.netns import Netns, NetnsCluster
+from splitbrain.harness.worlds.on_disks import DISKS
 from splitbrain.harness.worlds.on_hosts import CLOCKS
 from splitbrain.harness.worlds.reset import RESETS
+from tests.privileges import require_root
 from tests.worlds.lent import Lent
 
 
 def test_this_machine_can_do_it() -> None:
     # A failure, not a skip: a machine where these tests do not run has tested nothing.
     assert Netns().missing() is None
+    assert Netns().forbidden().keys() <= DISKS
+
+
+def test_root_can_inject_disk_faults_too() -> None:
+    require_root("opens /dev/fuse")
     assert Netns().forbidden() == {}
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.worlds.netns import Netns
+from tests.privileges import require_fuse
 from tests.worlds import power_cuts
 
 ROOT = Path(__file__).parents[2]
@@ -18,6 +19,7 @@ ROOT = Path(__file__).parents[2]
 @pytest.fixture(scope="module")
 def play(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[..., None]]:
     """Plays a scenario of `power_cuts` on a node, which may mount."""
+    require_fuse()
     directory = tmp_path_factory.mktemp("cuts")
     with asyncio.Runner() as runner:
         cluster = runner.run(Netns().open(("n1",), directory))

@@ -16,6 +16,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from splitbrain.harness.worlds import linux
+from tests.privileges import require_root
 
 START_SECONDS = 60.0
 
@@ -24,8 +25,7 @@ class PrivateEngine:
     """Raises RuntimeError, with the reason, where none can be started."""
 
     def __init__(self, directory: Path) -> None:
-        if os.geteuid() != 0:
-            raise RuntimeError("only root can start dockerd")
+        require_root("starts dockerd")
         if shutil.which("dockerd") is None:
             raise RuntimeError("there is no dockerd: sudo apt-get install docker.io")
         self.url = f"unix://{directory}/socket"

@@ -21,6 +21,7 @@ from splitbrain.harness.worlds.netns import Netns
 from splitbrain.harness.worlds.on_hosts import CLOCKS
 from splitbrain.harness.worlds.reset import RESETS
 from splitbrain.harness.worlds.scarcity import SCARCITY
+from tests.privileges import require_root
 from tests.worlds.docker.conftest import OnTheEnginesMachine
 from tests.worlds.docker.private_engine import PrivateEngine
 from tests.worlds.docker.runs import ROOT, clean, cuts, kill_harness, run_suite
@@ -303,6 +304,7 @@ asyncio.run(main())
 def test_a_full_disk_of_the_engine_is_told_and_what_a_broken_build_left_is_removed(
     monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory, tmp_path: Path
 ) -> None:
+    require_root("mounts a small disk")
     small = tmp_path_factory.mktemp("small")  # a socket's path must be short
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=130m", "tmpfs", small], check=True)
     try:

@@ -14,8 +14,11 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+import pytest
+
 from splitbrain import ROOT
 from splitbrain.harness.worlds import linux
+from tests.privileges import require_root
 
 NETWORK = "198.18.77."
 USER, STRANGER = "somebody", "stranger"
@@ -58,16 +61,13 @@ MaxStartups 100
 
 
 class Lab:
-    """Raises RuntimeError, with the reason, where there can be none."""
+    """Skips the test, with the reason, where there can be none."""
 
     def __init__(self, directory: Path, names: Sequence[str]) -> None:
-        if os.geteuid() != 0:
-            raise RuntimeError("only root can start sshd with hosts of its own")
+        require_root("starts sshd on hosts of its own")
         for program in ("/usr/sbin/sshd", "ssh-keygen", "ip", "sudo"):
             if shutil.which(program) is None:
-                raise RuntimeError(
-                    f"there is no {program}: sudo apt-get install openssh-server iproute2 sudo"
-                )
+                pytest.skip(f"there is no {program}: sudo apt-get install openssh-server iproute2 sudo")
         self.names = tuple(names)
         self._directory = directory
         self.key = directory / "key"

@@ -21,6 +21,7 @@ from splitbrain.harness.worlds.on_hosts import CLOCKS
 from splitbrain.harness.worlds.reset import RESETS
 from splitbrain.harness.worlds.ssh import connection, delivery, keeper, program
 from splitbrain.harness.worlds.ssh.cluster import CAPABILITIES, OWN_CLOCKS, SHAPES, Ssh
+from tests.privileges import require_root
 from tests.worlds.lent import Lent
 from tests.worlds.virtual_machine import VirtualMachines
 
@@ -31,6 +32,7 @@ ROOT = Path(__file__).parents[3]
 
 @pytest.fixture(scope="module")
 def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[VirtualMachines]:
+    require_root("builds the virtual machines' image")
     made = VirtualMachines(tmp_path_factory.mktemp("machines"), ("n1", "n2", "n3"))
     yield made
     made.close()
