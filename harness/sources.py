@@ -15,7 +15,7 @@ from pathlib import Path
 
 SOURCES = (
     *("checkers", "harness/history", "harness/compilation.py", "harness/verdict.py"),
-    *("harness/faults.py", "harness/fault_kinds.py"),
+    *("harness/faults.py", "harness/fault_kinds.py", "harness/limits.py", "harness/terminal.py"),
 )
 """Files, and folders of files, that a kernel may get anything from."""
 
