@@ -238,9 +238,10 @@ def _judge_stored(path: Path, options: argparse.Namespace, *, stranger: bool = F
 
     If `stranger` is set, nothing that the run names is imported.
     """
-    from splitbrain.harness import index, registry, store
-    from splitbrain.harness.assembly import checkers_of, test_of
+    from splitbrain.harness import index, store
+    from splitbrain.harness.assembly import checkers_of
     from splitbrain.harness.judge import conclude, judge
+    from splitbrain.harness.recheck import stored_test
 
     ours = (path / "test.json").exists() and (path / "history.jsonl").exists()
     uses_model = options.model is not None or options.initial is not None or not ours
@@ -251,13 +252,7 @@ def _judge_stored(path: Path, options: argparse.Namespace, *, stranger: bool = F
     if uses_model:
         default = _default_model(history) if options.initial is None else _DEFAULT_MODEL
         return judge(history, [_checker(options, default, ours=ours)], [])
-    record = store.read_test(path)
-    try:
-        test = test_of(record, told=stranger)
-    except registry.UnknownName:
-        if record.said is None:
-            raise
-        test = test_of(record, told=True)  # the adapter is elsewhere
+    test = stored_test(path, untrusted=stranger)
     checkers, safety_only = checkers_of(test), test.nemesis.safety_only
     try:
         earlier = store.read_results(path)
