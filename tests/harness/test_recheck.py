@@ -1,0 +1,174 @@
+"""`splitbrain check` gives a stored run the verdict that it had, from its directory and from its report."""
+
+from __future__ import annotations
+
+import io
+import json
+import shutil
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from splitbrain import workloads
+from splitbrain.harness import assembly, cli, options, registry, store
+from splitbrain.harness.execution import execute
+from splitbrain.harness.history import History
+from splitbrain.harness.judge import judge
+from splitbrain.harness.options import resolve
+from splitbrain.harness.recheck import stored_test
+from splitbrain.harness.simulation.replay import replay
+from splitbrain.harness.simulation.scenario import Fault, Scenario
+from splitbrain.harness.simulation.script import Invocation
+from splitbrain.harness.simulation.sweep import Plan
+
+STORED = Path(__file__).parent / "stored"
+"""Runs in each format of test.json. Those of format 1 are named after the release that wrote them."""
+
+ADAPTER = """
+from splitbrain import Promise
+from splitbrain.harness.systems.memory import Memory
+
+class Store(Memory):
+    settings = None
+
+    def promises(self, options):
+        return {"set": Promise("Nothing is lost.", given=options.extra["cache_bypass"] != "on")}
+"""
+
+WRITES = [Invocation(0.1, 0, "write", "r0", 1), Invocation(0.2, 1, "read", "r0")]
+ADDS = [Invocation(0.1, 0, "add", None, 1), Invocation(0.2, 1, "read")]
+SCENARIOS = {
+    "without final operations": {"workload": "register", "operations": WRITES, "final": False},
+    "a stale set without final reads": {
+        "workload": "set",
+        "operations": ADDS,
+        "final": False,
+        "reads": "stale",
+    },
+    "a fault that hit no node": {
+        "workload": "register",
+        "operations": WRITES,
+        "faults": [Fault(0.3, "start-kill", {"nodes": []})],
+    },
+    "only safety": {
+        "workload": "register",
+        "operations": [Invocation(0.1, 0, "cas", "r0", [7, 8])],
+        "safety_only": True,
+    },
+}
+
+
+def run(root, *words):
+    parsed = options.parsed([*words, "--seed=1"])
+    record = resolve.record(parsed, options.value(parsed, "workload"), options.value(parsed, "nemesis"))
+    return execute(record, assembly.test_of(record), resolve.world(parsed), root, io.StringIO())
+
+
+def assert_same_verdict(directory, capsys):
+    stored = store.read_results(directory)
+    for path in (directory, directory / "report.html"):
+        capsys.readouterr()
+        assert cli.main(["check", str(path)]) == store.EXIT_CODES[stored.outcome]
+        assert capsys.readouterr().out.startswith(f"{path}: {stored.outcome}: {stored.summary}")
+    test = stored_test(directory)
+    history = History.read(directory / "history.jsonl")
+    again = judge(history, assembly.checkers_of(test), stored.problems, test.nemesis.safety_only)
+    assert [(one.checker, one.valid, one.summary) for one in again.verdicts] == [
+        (one.checker, one.valid, one.summary) for one in stored.verdicts
+    ]
+
+
+def downgrade(directory):
+    """Rewrite test.json in format 1."""
+    record = json.loads((directory / "test.json").read_text())
+    del record["format"], record["judging"]
+    (directory / "test.json").write_text(json.dumps(record))
+
+
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_a_replay_keeps_its_verdict(name, tmp_path, capsys) -> None:
+    scenario = Scenario(nodes=3, servers=3, concurrency=3, time_limit=0.5, **SCENARIOS[name])
+    directory, _, _ = replay(scenario, "sim", tmp_path)
+    assert_same_verdict(directory, capsys)
+    downgrade(directory)
+    assert_same_verdict(directory, capsys)
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "--nemesis=swarm",
+        "--nemesis=broken-disk",
+        "--nemesis=partition --reads=stale",
+        "--nemesis=kill --moment=election --interval=1",
+        "--bug=AppliesByChance",
+        "--agent=/nowhere",
+    ],
+)
+def test_a_simulated_run_keeps_its_verdict(words, tmp_path, capsys) -> None:
+    small = "--world=sim --workload=register --nodes=3 --rate=20 --time-limit=3"
+    directory, _ = run(tmp_path, *small.split(), *words.split())
+    assert_same_verdict(directory, capsys)
+
+
+def test_a_promise_that_depends_on_a_hidden_setting_is_kept(tmp_path, monkeypatch, capsys) -> None:
+    monkeypatch.syspath_prepend(tmp_path)
+    (tmp_path / "bypassing_store.py").write_text(ADAPTER)
+    words = "--world=memory --system=bypassing_store:Store --workload=set --time-limit=0.3"
+    directory, results = run(
+        tmp_path, *words.split(), "--setting=fault=lose-writes", "--setting=cache_bypass=on"
+    )
+    assert (results.outcome, store.read_test(directory).extra["cache_bypass"]) == ("allowed", "(hidden)")
+    assert_same_verdict(directory, capsys)
+
+
+def configuration(value):
+    """Return a checker's configuration as plain data."""
+    if isinstance(value, list | tuple):
+        return [configuration(one) for one in value]
+    if isinstance(value, dict):
+        return {name: configuration(one) for name, one in value.items()}
+    if hasattr(value, "__qualname__"):
+        return value.__qualname__
+    slots = [name for kind in type(value).__mro__ for name in getattr(kind, "__slots__", ())]
+    names = [name for name in [*getattr(value, "__dict__", ()), *slots] if not name.startswith("__")]
+    if names or hasattr(value, "__dict__"):
+        return type(value), {name: configuration(getattr(value, name)) for name in names}
+    return value
+
+
+@pytest.mark.parametrize("fields", [{}, {"reads": "stale"}, {"datacenters": 2, "nodes": 6, "servers": 3}])
+def test_the_record_holds_all_that_the_checkers_of_any_system_and_workload_are_given(fields) -> None:
+    compared = 0
+    for system in registry.SYSTEMS:
+        for workload in workloads.registry():
+            plan = Plan(
+                workloads=(workload,), system=system, nemesis="kill,pause", moment="election", **fields
+            )
+            record = plan.record(workload, 1)
+            if record.datacenters > registry.system(system).datacenters_max:
+                continue
+            live = assembly.test_of(record)
+            if live.promise is None:
+                continue
+            written = msgspec.json.encode(assembly.described(record, live, registry.world("sim")))
+            stored = assembly.test_to_judge(
+                msgspec.json.decode(written, type=store.TestRecord), untrusted=True
+            )
+            assert configuration(assembly.checkers_of(stored)) == configuration(assembly.checkers_of(live))
+            compared += 1
+    assert compared >= 5
+
+
+@pytest.mark.parametrize("sample", sorted(path.name for path in STORED.iterdir()))
+def test_a_run_of_each_format_keeps_its_verdict(sample, tmp_path, capsys) -> None:
+    directory = shutil.copytree(STORED / sample, tmp_path / sample)
+    code = store.EXIT_CODES[store.read_results(directory).outcome]
+    assert cli.main(["check", str(directory)]) == code, capsys.readouterr().out
+
+
+def test_a_newer_format_is_refused_with_the_remedy(tmp_path) -> None:
+    (tmp_path / "test.json").write_text(json.dumps({"format": store.FORMAT + 1, "nodes": 5}))
+    with pytest.raises(store.StoreError, match=r"format 3 is newer than 2.*upgrade"):
+        store.read_test(tmp_path)
