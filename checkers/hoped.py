@@ -7,7 +7,8 @@ Verifies
     - it concerns only writes that were read but never acknowledged (`AcknowledgedOnly`).
 Does not verify
     that the exempting fault caused the violation: a violation that ends after the fault began is allowed,
-    unless it is a value that no client wrote. Liveness verdicts are never changed.
+    unless it is a value that no client wrote. Liveness verdicts are never changed, but they do not count
+    after a fault from which the system promises no recovery (`Verdict.recovery_exempt`).
 """
 
 from __future__ import annotations
@@ -38,6 +39,8 @@ class Exemption(Protocol):
     def count(self) -> int: ...
     @property
     def nodes(self) -> Sequence[str]: ...
+    @property
+    def recovers(self) -> bool: ...
 
 
 class Promise(Protocol):
@@ -90,8 +93,13 @@ class Exempted:
         return self.judge.name
 
     def check(self, history: History) -> Verdict:
+        verdict = self._check_safety(history)
+        fatal = self._first_exempting(history, [one for one in self.exemptions if not one.recovers])
+        return msgspec.structs.replace(verdict, recovery_exempt=fatal is not None)
+
+    def _check_safety(self, history: History) -> Verdict:
         found = self.judge.check(history)
-        if not _is_violation(found) or (fault := self._first_exempting(history)) is None:
+        if not _is_violation(found) or (fault := self._first_exempting(history, self.exemptions)) is None:
             return found
         if invented := [one for one in found.evidence if one.details.get("kind") in _INVENTED]:
             return msgspec.structs.replace(found, summary=invented[0].summary, evidence=invented)
@@ -105,12 +113,12 @@ class Exempted:
         when = f"{fault.kind} at {fault.begin_ns / 1e9:.1f} s"
         return _allow(found, f"The promise does not cover what follows the fault {when}.")
 
-    def _first_exempting(self, history: History) -> Fault | None:
+    def _first_exempting(self, history: History, exemptions: Sequence[Exemption]) -> Fault | None:
         """Return the first fault that meets an exemption, alone or with the faults that still last."""
         done = faults(history)
         for number, fault in enumerate(done):
             lasting = [one for one in done[:number] if one.end_ns > fault.begin_ns]
-            for exemption in self.exemptions:
+            for exemption in exemptions:
                 down = {node for one in lasting for group in self._hit(one, exemption) for node in group}
                 if any(len(down | group) >= exemption.count for group in self._hit(fault, exemption)):
                     return fault

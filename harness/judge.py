@@ -86,6 +86,7 @@ def weigh(
     verdicts: Sequence[Verdict], problems: Sequence[Problem | ProblemRecord], safety_only: bool
 ) -> tuple[Outcome, str]:
     """Return the outcome of a run with these verdicts and problems, and its weightiest reason."""
+    safety_only = safety_only or any(verdict.recovery_exempt for verdict in verdicts)
     # Problems first: of reasons that weigh the same, they are what the verdicts' doubt comes from.
     reasons: list[tuple[Outcome, str]] = [
         (_BY_PROBLEM[problem.kind], problem.message)

@@ -64,6 +64,8 @@ class Verdict(msgspec.Struct, kw_only=True, omit_defaults=True):
     """Figures for the report and for machines (JSON values only)."""
     hoped: bool = False
     """Whether what it allows breaks something that users rely on, and that nobody promised."""
+    recovery_exempt: bool = False
+    """Whether the history has a fault after which the system does not promise to recover."""
     models: Models | None = None
     """What was promised and, where that was kept, what became of more."""
     outcome: Literal["safety", "liveness", "test"] = "safety"

@@ -149,6 +149,8 @@ class Exemption:
     """How many nodes must be down at the same time."""
     nodes: tuple[str, ...] = ()
     """The nodes whose failure counts; empty for all nodes."""
+    recovers: bool = True
+    """Whether the system still promises to recover. If not, a crash or an outage does not fail the run."""
 
     def __post_init__(self) -> None:
         if self.after not in ("crash", "power cut"):

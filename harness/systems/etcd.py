@@ -37,7 +37,9 @@ MUTEX = Promise(
     "etcd documentation, Notes on the usage of lock and lease",
     given=False,
 )
-UNSYNCED = Exemption("power cut", "etcd documentation, Configuration options: unsafe-no-fsync")
+UNSYNCED = Exemption(
+    "power cut", "etcd documentation, Configuration options: unsafe-no-fsync", recovers=False
+)
 LOCK_SECONDS = 2
 """A lock is its holder's for so long without a sign. etcd allows no less: it has to outlast an election."""
 

@@ -138,9 +138,12 @@ class Galera(System):
 
 
 def _exemptions(options: Options) -> tuple[Exemption, ...]:
-    """Return the faults after which data may be lost. A cluster survives one crash; one node has its log."""
+    """Return the faults after which data may be lost.
+
+    A cluster survives one crash. After the loss of its quorum an operator may have to bootstrap it again.
+    """
     if len(options.nodes) > 1:
-        return (Exemption("crash", ONE_CRASH, count=2),)
+        return (Exemption("crash", ONE_CRASH, count=2, recovers=False),)
     flushes = values(options, "innodb_flush_log_at_trx_commit", "1")
     if "0" in flushes:
         return (Exemption("crash", FLUSH),)

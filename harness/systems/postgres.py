@@ -167,16 +167,15 @@ def _is_off(options: Options, parameter: str) -> bool:
 
 def _exemptions(options: Options, workload: str) -> tuple[Exemption, ...]:
     """Return the faults after which the server's parameters permit the workload's anomalies."""
-    primary = options.nodes[:1]
     found = []
     is_asynchronous = (
         _is_off(options, "synchronous_commit") or _setting(options, "synchronous_commit") == "mixed"
     )
     # A crash loses only the last commits, each as a whole, so the total of a bank stays the same.
     if is_asynchronous and workload != "bank":
-        found.append(Exemption("crash", ASYNCHRONOUS, nodes=primary))
+        found.append(Exemption("crash", ASYNCHRONOUS, nodes=options.nodes[:1]))
     if _is_off(options, "fsync") or _is_off(options, "full_page_writes"):
-        found.append(Exemption("power cut", NON_DURABLE, nodes=() if options.reads == "stale" else primary))
+        found.append(Exemption("power cut", NON_DURABLE, recovers=False))  # the files may be corrupt
     return tuple(found)
 
 

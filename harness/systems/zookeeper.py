@@ -35,7 +35,9 @@ with suppress(ImportError):  # `missing` tells
 INTERNALS = "ZooKeeper documentation, Internals: Consistency Guarantees"
 RECIPES = "ZooKeeper documentation, Recipes and Solutions: Locks"
 GUIDE = "ZooKeeper documentation, Programmer's Guide: Sequence Nodes"
-UNSYNCED = Exemption("power cut", "ZooKeeper documentation, Administrator's Guide: Unsafe Options")
+UNSYNCED = Exemption(
+    "power cut", "ZooKeeper documentation, Administrator's Guide: Unsafe Options", recovers=False
+)
 
 SCRIPT = "/usr/share/zookeeper/bin/zkServer.sh"
 CLASSES = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar"

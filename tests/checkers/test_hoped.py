@@ -13,6 +13,7 @@ from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.judge import judge
 from splitbrain.harness.report.words import headline
+from splitbrain.harness.run import Problem
 from splitbrain.harness.systems import Exemption, Promise
 
 NODES = ("n1", "n2", "n3")
@@ -122,3 +123,16 @@ def test_without_durable_reads_only_an_unacknowledged_write_may_vanish(outcome: 
     for checker, recorded in ((SetFull(), elements), (StaleReads(), register)):
         assert checker.check(recorded).valid == "invalid"
         assert limit_to_promise(checker, promise, NODES).check(recorded).valid == valid
+
+
+@pytest.mark.parametrize(
+    ("recovers", "kind", "outcome"),
+    [(False, "power", "valid"), (False, "kill", "no liveness"), (True, "power", "no liveness")],
+)
+def test_an_outage_counts_unless_the_fault_ends_the_promise_to_recover(
+    recovers: bool, kind: str, outcome: str
+) -> None:
+    promise = Promise("No write is lost", unless=(Exemption("power cut", recovers=recovers),))
+    recorded = history(("add", 1), *fault(kind, "n1"), ("read", [1]))
+    outage = Problem("recovery", "no operation succeeded on n1")
+    assert judge(recorded, [limit_to_promise(SetFull(), promise, NODES)], [outage]).outcome == outcome
