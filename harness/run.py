@@ -53,7 +53,7 @@ from splitbrain.harness.raised import raised
 from splitbrain.harness.recorder import Recorder, Unwritable
 from splitbrain.harness.setup import bring_up
 from splitbrain.harness.store import StoreError
-from splitbrain.harness.systems import LEADER_SECONDS, Replicated, has_settled, tail_of_log
+from splitbrain.harness.systems import LEADER_SECONDS, RejectsProbes, Replicated, has_settled, tail_of_log
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Environment, Follower, Script, Test
 from splitbrain.harness.worlds import Cluster, Exit, InjectionError, OnDemand, SetupError, World, WorldError
@@ -441,11 +441,22 @@ class _Run:
         bound = test.system.recovery_bound(test.options) + test.operation_timeout
         deadline = max(earliest, healed + max(lasting, gen.nanoseconds(bound)))
 
+        def probed(event: Op) -> bool:
+            system = test.system
+            if (
+                event.node
+                and event.error
+                and isinstance(system, RejectsProbes)
+                and system.is_serving_despite(event.error)
+            ):
+                silent.discard(event.node)
+            return recovered(event)
+
         async def probe() -> None:
             """Have every silent node answer something that changes nothing."""
             one = gen.each_thread(gen.until_ok(gen.repeat(test.workload.probe())))
             paced = gen.stagger(1 / test.rate, gen.on_threads(self._talks_to(silent), one))
-            await self._phase(interpreter, paced, deadline=deadline, stop_when=recovered)
+            await self._phase(interpreter, paced, deadline=deadline, stop_when=probed)
 
         quiet = test.script is None and bool(recorder.counts) and test.random("quiet").random() < QUIET
         if quiet and silent:

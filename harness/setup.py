@@ -10,7 +10,7 @@ import asyncio
 import inspect
 
 from splitbrain.harness.raised import raised
-from splitbrain.harness.systems import Options, System, await_nodes
+from splitbrain.harness.systems import Options, RejectsProbes, System, await_nodes
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Adopted, Cluster, InjectionError, SetupError
@@ -28,7 +28,8 @@ async def bring_up(test: Test, cluster: Cluster) -> None:
     if not isinstance(cluster, Adopted):
         await _set_up(system, cluster, options)
     await _take(system, "await_ready", cluster, options, READY_TIMEOUT)
-    await await_nodes(cluster, READY_TIMEOUT, lambda node: _not_serving(test, cluster, node))
+    began = asyncio.get_running_loop().time()
+    await await_nodes(cluster, READY_TIMEOUT, lambda node: _not_serving(test, cluster, node, began))
 
 
 async def _set_up(system: System, cluster: Cluster, options: Options) -> None:
@@ -56,7 +57,7 @@ async def _take(system: System, step: str, *given: object) -> None:
         raise SetupError(f"the system's `{step}` failed: {raised(error)}") from error
 
 
-async def _not_serving(test: Test, cluster: Cluster, node: str) -> str:
+async def _not_serving(test: Test, cluster: Cluster, node: str, began: float) -> str:
     """Have a client of the node do what changes nothing. Raises what `await_nodes` waits for the end of."""
     operation = test.workload.probe()
     try:
@@ -65,7 +66,13 @@ async def _not_serving(test: Test, cluster: Cluster, node: str) -> str:
             await client.invoke(operation)
         finally:
             await client.close()
-    except (SetupError, InjectionError, Refused, Indeterminate, OSError):
+    except (Refused, Indeterminate) as error:
+        system, waited = test.system, asyncio.get_running_loop().time() - began
+        if not (
+            isinstance(system, RejectsProbes) and system.is_serving_despite(str(error), starting_for=waited)
+        ):
+            raise
+    except (SetupError, InjectionError, OSError):
         raise
     except Exception as error:
         raise SetupError(

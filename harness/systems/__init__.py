@@ -335,6 +335,18 @@ async def has_settled(system: System, cluster: Cluster, options: Options) -> boo
 
 
 @runtime_checkable
+class RejectsProbes(Protocol):
+    """A system whose healthy nodes may answer the workload's probe with an error."""
+
+    def is_serving_despite(self, error: str, *, starting_for: float = 0.0) -> bool:
+        """Whether a node that answers the probe with this error counts as serving.
+
+        `starting_for`: the seconds that the start of the run has waited for the node; 0 after faults.
+        """
+        ...
+
+
+@runtime_checkable
 class Reconfigurable(Protocol):
     """A `System` whose servers may be replaced while it runs: the nemesis `membership` does it.
 
