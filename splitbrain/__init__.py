@@ -30,6 +30,7 @@ __all__ = (
     "Echoing",
     "Electing",
     "Evidence",
+    "Exemption",
     "History",
     "HttpClient",
     "Indeterminate",
@@ -73,6 +74,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.history import History, Op, Versioned
     from splitbrain.harness.interpreter import Client
     from splitbrain.harness.systems import (
+        Exemption,
         Operated,
         Options,
         Promise,
@@ -122,6 +124,7 @@ else:
             "Operated",
             "Options",
             "Promise",
+            "Exemption",
             "Reconfigurable",
             "Renamable",
             "Replicated",

@@ -18,7 +18,7 @@ import argparse
 import sys
 import traceback
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -61,8 +61,8 @@ class Options:
     negative_balances: bool
     total_amount: int | None
     initial: Any
-    unwritten_reads: bool
-    reading: formats.ReadOptions
+    unwritten_reads: bool = False
+    reading: formats.ReadOptions = field(default_factory=formats.ReadOptions)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

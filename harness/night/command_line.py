@@ -76,7 +76,11 @@ def _night(options: argparse.Namespace) -> int:
             keeper = _resumed(root, options)
         else:
             keeper = record.create(root, planned(options, options.plan))
-        conductor = Conductor(keeper, root, machines)
+        try:
+            conductor = Conductor(keeper, root, machines)
+        except BaseException:
+            keeper.close()
+            raise
     except (PlanError, StoreError, NoCluster, WrongOption, UnknownName) as error:
         return _complain(f"splitbrain night: {error}", USAGE_ERROR)
     signal.signal(signal.SIGTERM, _terminated)

@@ -47,7 +47,7 @@ def test_serializable_reads_of_etcd_are_found_not_linearizable(suite: Callable[.
 
 @pytest.mark.nightly
 @pytest.mark.usefixtures("etcd")
-@pytest.mark.parametrize(("agent", "outcome"), [("etcd --unsafe-no-fsync", "invalid"), ("etcd", "valid")])
+@pytest.mark.parametrize(("agent", "outcome"), [("etcd --unsafe-no-fsync", "allowed"), ("etcd", "valid")])
 def test_etcd_loses_acknowledged_writes_by_a_power_cut_unless_it_syncs(
     suite: Callable[..., Any], agent: str, outcome: str
 ) -> None:
@@ -56,7 +56,7 @@ def test_etcd_loses_acknowledged_writes_by_a_power_cut_unless_it_syncs(
         *("--nemesis=power:all", "--time-limit=12"),
     )
     assert run.results("set-power-all").outcome == outcome, run.output
-    assert ("Lost: " in run.output) == (outcome == "invalid")
+    assert ("Lost: " in run.output) == (outcome == "allowed")
 
 
 @pytest.mark.nightly

@@ -115,7 +115,6 @@ def test_what_failed_in_a_night_that_was_killed_comes_first() -> None:
 # --- 4. --resume with a version that has no such option any more
 
 
-@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # the night's lock stays open
 def test_a_night_of_another_version_is_refused_in_a_sentence(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -13,6 +13,7 @@ from splitbrain.harness import registry, store
 from splitbrain.harness.cli import main
 from splitbrain.harness.history import History
 from splitbrain.harness.systems.known import Known
+from tests.privileges import require_fuse
 
 
 def matching(files: str, pattern: bytes) -> Callable[[Path], set[int]]:
@@ -90,6 +91,8 @@ def compare(system: str, run: Path) -> None:
 @pytest.mark.nightly
 @pytest.mark.parametrize(("system", "known"), LOSSES)
 def test_the_disks_agree_with_the_checker(system: str, known: Known, tmp_path: Path) -> None:
+    if re.search(r"--nemesis=\S*(power|disk|crash-point)", known.run):
+        require_fuse()
     code = main(["survey", system, "-k", known.sentence, "--runs=6", f"--store={tmp_path}"])
     if code == 2:
         pytest.skip(f"{system} cannot run here: see {tmp_path / 'survey.md'}")
