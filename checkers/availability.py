@@ -40,16 +40,16 @@ class Availability:
 
     def check(self, history: History) -> Verdict:
         pairs = list(history.pairs())
-        nodes = self.nodes or tuple(sorted({invoke.node for invoke, _ in pairs if invoke.node is not None}))
         details: dict[str, Any] = {"recovery seconds bound": self.recovery, **_figures(history, pairs)}
         heal = last_heal_ns(history)
         if heal is None:
             return self._doubt("The cluster was not whole at the end: recovery cannot be judged.", details)
+        bound = heal + int(self.recovery * 1e9)
+        nodes = self.nodes or _nodes_with_clients(pairs, heal, bound)
         if not nodes:
             return self._doubt("No client talked to any node: there is nothing to judge.", details)
         if not any(is_fault(begun.f) for begun, _ in history.nemesis):
             details["note"] = "there was no fault; the time counts from the start of the run"
-        bound = heal + int(self.recovery * 1e9)
         recovered: dict[str, float] = {}
         silent: list[str] = []
         evidence: list[Evidence] = []
@@ -112,6 +112,23 @@ class Availability:
         return Verdict(
             checker=self.name, valid="unknown", outcome="liveness", summary=summary, details=details
         )
+
+
+def _nodes_with_clients(pairs: Iterable[_Pair], heal: int, bound: int) -> tuple[str, ...]:
+    """Return the nodes that clients talked to, without those that got a client only for the final reads.
+
+    Such a node may serve its very first operation after the bound, which says nothing about its recovery.
+    """
+    first: dict[str, _Pair] = {}
+    for pair in pairs:
+        if pair[0].node is not None:
+            first.setdefault(pair[0].node, pair)
+    late = {
+        node
+        for node, (invoke, done) in first.items()
+        if invoke.time > heal and done is not None and done.type == "ok" and done.time > bound
+    }
+    return tuple(sorted(first.keys() - late or first))
 
 
 def _figures(history: History, pairs: Iterable[_Pair]) -> dict[str, Any]:

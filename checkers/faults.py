@@ -1,10 +1,12 @@
 """Whether the faults tested anything: fault by fault, what clients did meanwhile, on which side, and who led.
 
 Verifies
-    that of every kind of fault that was asked for at least one took effect; and, where faults left a majority
+    that of every kind of fault that was asked for at least one took effect; that a moment which faults waited
+    for came at least once; and, where faults left a majority
     of the servers together for long enough to go on, that some client was served during some fault: any
     client, during any. Else the verdict is `unknown`: such a run is no evidence for the system, nor against
     it.
+    The summary also says if no fault that was aimed at the leader caused a failover.
 Does not verify
     any promise, nor that a majority serves during every fault: a system may give up availability. (What each
     side did during each fault is in the details.)
@@ -25,7 +27,18 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.faults import Condition, Fault, conditions, faults, hits, links_in, meant
+from splitbrain.harness.faults import (
+    AWAIT_MOMENT,
+    LEADER_TARGETS,
+    Condition,
+    Fault,
+    conditions,
+    effective_faults,
+    faults,
+    hits,
+    links_in,
+    meant,
+)
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -60,7 +73,7 @@ class Faults:
 
     def check(self, history: History) -> Verdict:
         done = faults(history)
-        effective = [fault for fault in done if hits(fault.value)]
+        effective = effective_faults(history)
         clients = _Clients(history)
         down = {condition.begin_ns: condition.dead | condition.paused for condition in conditions(history)}
         accounts = [self._account(fault, clients, down) for fault in effective[:FAULTS_MAX]]
@@ -72,6 +85,12 @@ class Faults:
         kinds = {fault.kind for fault in effective}
         missing = [" or ".join(sorted(asked)) for asked in self.asked if not asked & kinds]
         cut_short = not len(history) or int(history.time[-1]) < self.time_limit * 1e9
+        if (moment := _absent_moment(history, done)) is not None and not cut_short:
+            return self._nothing(
+                f"The moment never came: {moment}. No fault was tested at that moment. Compare it with the "
+                "nodes' logs, or raise --time-limit.",
+                details,
+            )
         if missing and not cut_short:
             return self._nothing(
                 f"No {' and no '.join(missing)} took effect, and there was to be one: this run shows nothing "
@@ -101,12 +120,36 @@ class Faults:
         if (moment := _missed(effective)) is not None:
             details["moment"] = moment
         faults_ = "1 fault" if len(effective) == 1 else f"{len(effective):,} faults"
-        return Verdict(
-            checker=self.name,
-            valid="valid",
-            summary=f"{faults_}. During faults, {served:,} of {begun:,} operations succeeded.",
-            details=details,
+        summary = f"{faults_}. During faults, {served:,} of {begun:,} operations succeeded."
+        if untested := " ".join(filter(None, (self._missing_failover(effective), _unverified(effective)))):
+            details["untested"] = untested
+            summary += f" {untested}"
+        return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
+
+    def _missing_failover(self, effective: Sequence[Fault]) -> str | None:
+        """Say so if faults took the leader away from a majority, and the system never named another one."""
+        aimed = [(fault, others) for fault in effective if (others := self._successors(fault))]
+        if not aimed or any(node in others for fault, others in aimed for _, node in fault.leaders):
+            return None
+        longest = max(fault.end_ns - fault.begin_ns for fault, _ in aimed) / 1e9
+        which = (
+            "the fault that hit the leader" if len(aimed) == 1 else f"{len(aimed)} faults that hit the leader"
         )
+        return (
+            f"No failover was seen during {which}, in up to {longest:.1f} s, so none was tested. If the "
+            "system needs longer, raise --interval and --time-limit."
+        )
+
+    def _successors(self, fault: Fault) -> frozenset[str]:
+        """Return the servers that should take over during a fault aimed at the leader; else none."""
+        value = fault.value if isinstance(fault.value, dict) else {}
+        if not fault.effects.isolates or value.get("target") not in LEADER_TARGETS or "note" in value:
+            return frozenset()
+        left = Condition(0, 0, cut=links_in(value, "cut") or frozenset(), dead=fault.nodes)
+        groups = [group.intersection(self.servers) for group in left.components(self.nodes)]
+        largest = max(groups, key=len, default=frozenset())
+        # Only the first datacenter is asked for its leader. Of two servers, either may be the one cut off.
+        return largest if self._is_majority(largest) and len(largest) < len(self.servers) else frozenset()
 
     def _nothing(self, summary: str, details: dict[str, Any], *evidence: Evidence) -> Verdict:
         return Verdict(
@@ -236,16 +279,34 @@ def _why_none(done: Sequence[Fault]) -> str:
     return why
 
 
+def _absent_moment(history: History, done: Sequence[Fault]) -> str | None:
+    """Return the moment that faults waited for (`nemesis.moments`), if it came for none of them."""
+    values = [fault.value for fault in done if isinstance(fault.value, dict) and "moment" in fault.value]
+    if not all(value.get("missed") for value in values):
+        return None
+    watches = [end.value for begun, end in history.nemesis if begun.f == AWAIT_MOMENT and end is not None]
+    moments = [value["moment"] for value in values]
+    moments += [value["awaited"] for value in watches if isinstance(value, dict)]
+    return next(iter(moments), None)
+
+
 def _missed(effective: Sequence[Fault]) -> str | None:
-    """That faults came without the moment that they waited for (`nemesis.moments`); None if none did."""
+    """Say how many faults came without the moment that they waited for; None if none did."""
     values = [fault.value for fault in effective if isinstance(fault.value, dict) and "moment" in fault.value]
     missed = [value for value in values if value.get("missed")]
     if not missed:
         return None
-    moment = missed[0]["moment"]
-    if len(missed) == len(values):
-        return f"The moment never came: {moment}. All faults came without it."
-    return f"{len(missed)} of {len(values)} faults came without their moment: {moment}."
+    return f"{len(missed)} of {len(values)} faults came without their moment: {missed[0]['moment']}."
+
+
+def _unverified(effective: Sequence[Fault]) -> str | None:
+    """Say why the run could not check some faults from outside (`harness.audit`); None if it could."""
+    reasons = [
+        fault.value["unverified"]
+        for fault in effective
+        if isinstance(fault.value, dict) and "unverified" in fault.value
+    ]
+    return f"{len(reasons)} of the faults were not verified: {reasons[0]}." if reasons else None
 
 
 def _stretches(effective: Sequence[Fault]) -> list[tuple[int, int]]:

@@ -21,6 +21,7 @@ from splitbrain.harness.progress import Phases, Progress, kernels_told
 from splitbrain.harness.recorder import Unwritable
 from splitbrain.harness.run import Problem, run_in
 from splitbrain.harness.store import Results, TestRecord
+from splitbrain.harness.systems import System
 from splitbrain.harness.test import Test
 from splitbrain.harness.test import followers as followers_of
 from splitbrain.harness.worlds import Cluster, Configurable, Delivering, SetupError, World
@@ -92,7 +93,7 @@ def _drive(
     if isinstance(world, Configurable):
         world.tell = progress.say
     if isinstance(world, Delivering):
-        world.packages = test.system.packages
+        world.packages = getattr(test.system, "packages", System.packages)
     phases = Phases(progress)
     followers = followers_of(test) if stop_on_violation else ()
 

@@ -84,7 +84,13 @@ _WITH_DETAILS: Mapping[str, type[msgspec.Struct]] = {
 _IN_FULL = {kind.start: _WITH_DETAILS.get(kind.start, _Nodes) for kind in kinds.KINDS.values()}
 """What is needed of a value; what else is in it (`target`, `note`, ...) is for the history alone."""
 
-_NO_SHAPE = frozenset({"links", "target", "note", "reset", *Repeats.__struct_fields__})
+OBSERVED = frozenset({"restarted", "lookups", "unverified"})
+"""Fields that the run adds to the value of any fault. They are no part of an order."""
+_OF_MOMENT = frozenset({"moment", "waited", "missed", "deposed"})
+
+_NO_SHAPE = frozenset(
+    {"links", "target", "note", "reset", *Repeats.__struct_fields__, *OBSERVED, *_OF_MOMENT}
+)
 """In a value of the network's."""
 
 

@@ -26,9 +26,21 @@ from splitbrain.harness.history import COMPARE, History, Op
 Link = tuple[str, str]
 """A directed pair of nodes: what the first sends, the second does not receive."""
 
-TOLD_LATER = ("fell", "lacked", "done")
+TOLD_LATER = ("fell", "lacked", "done", "refused")
 """Fields that the stop of a fault adds to its value: the nodes that reached a crash point, hit a limit, or
-completed an operator's action."""
+completed or refused an operator's action."""
+
+PLANNED = "planned"
+"""The field that lists, as [seconds since its invocation, f, value], what an operation was doing when a
+violation ended the run."""
+
+LEADER_TARGETS = ("leader", "next-leader", "succession", "successor")
+"""The targets of faults that are meant to cause a failover."""
+
+INSTANT_NS = 5_000_000
+"""A fault that is shorter was stopped as soon as it was started, because the nemesis was behind schedule."""
+WORKING_NS = 1_000_000_000
+"""How long the nodes of a fault should run under it, if they are down for most of its time."""
 
 CHECK_OFFSETS = "check-offsets"
 """The function that reads clocks which have been off."""
@@ -235,6 +247,24 @@ def faults(history: History) -> list[Fault]:
         else:
             leaders += _leaders(completed.value)
     return [replace(one, leaders=_changes(leaders, one)) for one in found]
+
+
+def effective_faults(history: History) -> list[Fault]:
+    """Return the faults that hit something, and lasted long enough to matter."""
+    known = conditions(history)
+    return [fault for fault in faults(history) if hits(fault.value) and _has_mattered(fault, known)]
+
+
+def _has_mattered(fault: Fault, known: Iterable[Condition]) -> bool:
+    effects, length = fault.effects, fault.end_ns - fault.begin_ns
+    if effects.kills or effects.restarts != "never" or effects.operator_action:
+        return True
+    down = sum(
+        max(0, min(one.end_ns, fault.end_ns) - max(one.begin_ns, fault.begin_ns))
+        for one in known
+        if effects.spares_majority and fault.nodes and fault.nodes <= one.dead | one.paused
+    )
+    return length - down >= max(INSTANT_NS, min(WORKING_NS, length // 2))
 
 
 def _leaders(value: Any) -> Iterator[tuple[int, str | None]]:

@@ -11,6 +11,9 @@ Rules
 5. A thread does not wait for an answer that stays away: after `PATIENCE` it goes on as process + concurrency,
    with a new client. The operation goes on, too, under its old process, and ends as it would have ended: a
    system that is slow loses nothing by it.
+6. In virtual time, operations begin one by one, each when nothing else is left to do in its instant
+   (`harness.instants`). Clients and the nemesis never begin one in the same nanosecond. So the times of the
+   invocations determine the order of all events, and a scenario repeats its run exactly.
 
 Theory of operation
 -------------------
@@ -25,9 +28,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from random import Random
 from typing import Any, Protocol
+
+import msgspec
 
 from splitbrain.harness.attempts import ATTEMPT, Attempt
 from splitbrain.harness.generator import (
@@ -42,6 +47,7 @@ from splitbrain.harness.generator import (
 )
 from splitbrain.harness.generator.core import EXHAUSTED
 from splitbrain.harness.history import NEMESIS, Op, OpType
+from splitbrain.harness.instants import VirtualTime, await_idle
 from splitbrain.harness.raised import raised
 from splitbrain.harness.recorder import Recorder, Unrecordable
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
@@ -98,6 +104,9 @@ class Interpreter:
         on_injection_failure: Callable[[str], None],
     ) -> None:
         self._loop = asyncio.get_running_loop()
+        self._virtual = self._loop if isinstance(self._loop, VirtualTime) else None
+        self._acted = {True: -1, False: -1}
+        """When the nemesis (True) and the clients (False) last acted."""
         self._context = Context.initial(concurrency, seed)
         self._seed = seed
         self._everyone = self._context.threads
@@ -161,13 +170,37 @@ class Interpreter:
         self._await_clients, self._patient = await_clients, patient
         self._finished = self._loop.create_future()
         try:
-            self._pump()
+            if self._virtual is None:
+                self._pump()
+            else:
+                self._schedule_pump()
             await self._finished
+            await await_idle()
             return self._generator
         finally:
             self._finished = None
             self._ending = True
             self._cancel_timer()
+
+    def add_threads(self, nodes: Sequence[str]) -> None:
+        """Add a thread for each of these nodes. Call it between two runs, while no operation is under way.
+
+        A thread is its process modulo the number of threads, so every thread continues as a new process.
+        """
+        old = self._context
+        assert self._finished is None and old.free == old.threads and not self._overdue
+        first = len(self._nodes)
+        self._nodes += nodes
+        new = Context.initial(len(self._nodes), self._seed)
+        highest = max(process for process in old.processes if isinstance(process, int))
+        base = (highest // new.concurrency + 1) * new.concurrency
+        self._context = msgspec.structs.replace(
+            new, processes=(*range(base, base + new.concurrency), NEMESIS)
+        )
+        self._everyone = new.threads
+        for thread in range(first, new.concurrency):
+            self._mail[thread] = self._loop.create_future()
+            self._hire(thread)
 
     def stop(self) -> None:
         """Let the `run` under way begin nothing more."""
@@ -220,15 +253,30 @@ class Interpreter:
                 if operation.time > now:
                     self._wake_at(operation.time, now)
                     return
+                if self._virtual is not None and self._acted[operation.process != NEMESIS] == now:
+                    self._wake_at(now + 1, now)
+                    return
                 self._generator = generator
                 self._begin(operation)
+                if self._virtual is not None:
+                    self._schedule_pump()
+                    return
         except Exception as error:  # the generator's, or the recorder's: whoever awaits `run` gets it
             self.fail(error)
+
+    def _schedule_pump(self) -> None:
+        if not self._pump_soon:
+            self._pump_soon = True
+            if self._virtual is None:
+                self._loop.call_soon(self._pump)
+            else:
+                self._virtual.call_when_idle(self._pump)
 
     def _wake_at(self, time: int, now: int) -> None:
         if self._deadline is not None and time > self._deadline:
             time = self._deadline
-        self._timer = self._loop.call_later((time - now) / 1e9, self._pump)
+        wake = self._pump if self._virtual is None else self._schedule_pump
+        self._timer = self._loop.call_later((time - now) / 1e9, wake)
 
     def _cancel_timer(self) -> None:
         if self._timer is not None:
@@ -246,6 +294,7 @@ class Interpreter:
             event = self._recorder.record(
                 kind, process, operation.f, operation.key, operation.value, None, node
             )
+            self._acted[process == NEMESIS] = event.time
             self._context = self._context.busy(thread)
             self._mail[thread].set_result(operation)
             self._generator = self._generator.update(self._context, event)
@@ -270,6 +319,8 @@ class Interpreter:
         node = None if isinstance(thread, str) else self._nodes[thread]
         # May raise, and then nothing has ended.
         event = self._recorder.record(kind, process, operation.f, operation.key, value, error, node)
+        if process == NEMESIS:
+            self._acted[True] = event.time
         context = self._context.at(event.time)
         if process in self._overdue:
             self._overdue.remove(process)
@@ -292,9 +343,8 @@ class Interpreter:
         """Go on after a thread has become free."""
         if self._ending:
             self._finish_if_idle()
-        elif not self._pump_soon:
-            self._pump_soon = True
-            self._loop.call_soon(self._pump)
+        else:
+            self._schedule_pump()
 
     def _end(self) -> None:
         """Begin nothing more; finished once nothing is under way."""

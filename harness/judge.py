@@ -102,7 +102,11 @@ def weigh(
         reasons.append(("unknown", "nothing was checked"))
     elif safety_only:
         reasons.append(("valid", "No safety property was violated. Nothing else was checked."))
-    return min(reasons, key=lambda reason: WEIGHT.index(reason[0]))
+    outcome, summary = min(reasons, key=lambda reason: WEIGHT.index(reason[0]))
+    if outcome in store.KEPT:
+        untested = [str(one.details["untested"]) for one in verdicts if "untested" in one.details]
+        summary = " ".join([summary, *(note for note in untested if note not in summary)])
+    return outcome, summary
 
 
 def conclude(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
 import time
 from collections.abc import Iterator, Mapping
@@ -169,11 +170,14 @@ class Phases:
 
     def __init__(self, other: Observer | None = None) -> None:
         self.first: dict[str, int] = {}
+        self.began: list[tuple[str, int, float]] = []
+        """Every phase in order: its name, its first event, and the event loop's time."""
         self._events = 0
         self._other = other
 
     def phase(self, name: str) -> None:
         self.first.setdefault(name, self._events)
+        self.began.append((name, self._events, asyncio.get_running_loop().time()))
         if self._other is not None:
             self._other.phase(name)
 

@@ -47,6 +47,9 @@ SYSTEMS: Mapping[str, str] = {
     "memory": "splitbrain.harness.systems.memory:Memory",
 }
 
+_OPTIONAL = frozenset({"packages"})
+"""Members that a class written for an earlier release lacks, if it does not inherit from the protocol."""
+
 
 class UnknownName(Exception):
     """No such world, system or workload, or it is none: the message says what there is, or what it lacks."""
@@ -84,7 +87,9 @@ def find(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:
         except Exception as error:
             raise UnknownName(f"{kind} {name!r} cannot be made without arguments: {raised(error)}") from error
         members = {*protocol.__annotations__, *(n for n in vars(protocol) if not n.startswith("_"))}
-        lacking = sorted(member for member in members if not hasattr(made, member))
+        lacking = sorted(
+            member for member in members if not hasattr(made, member) and member not in _OPTIONAL
+        )
     if lacking:
         raise UnknownName(
             f"{kind} {name!r} lacks {', '.join(lacking)}: splitbrain.{protocol.__name__} documents each "

@@ -5,7 +5,8 @@ Rules
 1. A client never guesses. A timeout or a lost connection is `info`; only `Refused` is `fail`.
 2. After an `info`, and where an answer stays away for longer than `interpreter.PATIENCE`, a thread goes on
    with a new client as process + concurrency: while a fault lasts, there is always somebody who tries.
-   Threads do not move: thread t talks to nodes[t mod n], always.
+   Threads do not move: thread t talks to nodes[t mod n], always. A node without a thread gets one for the
+   final operations.
 3. A client that cannot be opened gives `fail`: nothing was sent.
 4. Everything that was damaged is healed before the final reads, however the main phase ended.
 5. Trouble of the harness itself (a fault not injected, a bug in a client) is never silent and never green:
@@ -16,6 +17,7 @@ Theory of operation
     setup      the world is opened, the system started and awaited
     main       clients and nemesis, for the test's time limit
     heal       the nemesis package's final generator: cuts healed, processes resumed and started again
+    redraw     if a kind of fault has not taken effect: clients and spare faults of that kind; another heal
     core       of some packages: a few nodes are taken out again, and the rest has to recover without them
     recovery   the clients go on where they were, until every node has answered again and the system says that
                it has settled (or its bound is over); and then as long as the workload wants. In half of the
@@ -43,12 +45,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal, Protocol
 
+from splitbrain.harness import final_phase, protocol, replicas, store
 from splitbrain.harness import generator as gen
-from splitbrain.harness import protocol, replicas, store
 from splitbrain.harness.generator import Generator, GeneratorError, Operation, Source, Thread
-from splitbrain.harness.history import COMPARE, UNSUPPORTED, Op
+from splitbrain.harness.history import COMPARE, NEMESIS, UNSUPPORTED, Op
+from splitbrain.harness.injection import Injector
 from splitbrain.harness.interpreter import Interpreter
-from splitbrain.harness.leaders import Leaders
+from splitbrain.harness.lookups import Lookups
 from splitbrain.harness.raised import raised
 from splitbrain.harness.recorder import Recorder, Unwritable
 from splitbrain.harness.setup import bring_up
@@ -92,7 +95,7 @@ class Observer(Protocol):
     """Who watches a run while it goes on. Called on the event loop: must be quick."""
 
     def phase(self, name: str) -> None:
-        """setup, main, stopping (after Ctrl-C), heal, recovery, final, inspect or close begins."""
+        """A phase of the run begins, or `stopping` (after Ctrl-C) or `inspect`."""
         ...
 
     def event(self, event: Op) -> None: ...
@@ -108,6 +111,9 @@ QUIET = 0.5
 
 NEMESIS_TIMEOUT = 60.0
 """Seconds after which a fault counts as not injected."""
+
+REDRAWS = 3
+"""How often spare faults are drawn for a kind that has not taken effect."""
 
 FINAL_TIMEOUT = 30.0
 """Seconds that the final operations may take together."""
@@ -186,7 +192,7 @@ class _Run:
         self.left_out: frozenset[str] = frozenset()
         """Nodes that the core has to do without."""
         self.starting: asyncio.Task[None] | None = None
-        self.leaders: Leaders | None = None
+        self.injector: Injector | None = None
 
     async def run(self) -> Result:
         recorder = Recorder(self.directory / "history.jsonl", on_event=self._event, on_error=self._unwritable)
@@ -291,7 +297,9 @@ class _Run:
     async def _operate(self, cluster: Cluster, recorder: Recorder) -> None:
         """Everything from the first operation to the last."""
         test = self.test
-        environment = Environment(cluster, test.system, test.options, test.random("nemesis"))
+        environment = Environment(
+            cluster, test.system, test.options, test.random("nemesis"), lookups=Lookups(recorder.now)
+        )
         interpreter = self.interpreter = Interpreter(
             concurrency=test.concurrency,
             seed=test.seed,
@@ -305,47 +313,49 @@ class _Run:
             on_injection_failure=self._not_injected,
         )
         clients: Generator | None = None
-        self.leaders = Leaders(test.system, cluster, test.options, recorder.now, self._bug)
+        injector = self.injector = Injector(test.nemesis, environment, recorder.now, self._bug)
+        await injector.prepare()
         recorder.begin()
+        injector.repeat(() if test.script is None else test.script.lookups)
         try:
             try:
-                clients = await self._main(interpreter)
+                clients = await self._main(interpreter, recorder)
             finally:
                 await self._heal(interpreter)
-            if clients is not None and self.test.nemesis.core is not None and not self._given_up():
+            for attempt in range(REDRAWS):
+                for kind in injector.lacking():
+                    if clients is not None and not (self.interrupted or self._given_up()):
+                        clients = await self._redraw(interpreter, recorder, clients, kind, attempt)
+            # Of fewer than three servers none can be left out.
+            has_core = test.nemesis.core is not None and (
+                test.script is not None or test.options.servers >= 3
+            )
+            if clients is not None and has_core and not self._given_up():
                 clients = await self._recover_without(environment, interpreter, recorder, clients)
             if clients is not None and not self._given_up():
                 await self._recover(environment, interpreter, recorder, clients)
+            if test.script is not None and test.script.healed_ns and not self._given_up():
+                await self._idle_until(interpreter, recorder, test.script.recovered_ns)
             if not self._given_up() and (test.script is None or test.script.final):
                 await self._finish(interpreter, cluster, recorder)
                 if isinstance(test.system, Replicated) and not self._given_up():
                     await self._phase(interpreter, gen.nemesis(Operation(COMPARE)))
         finally:
-            self.leaders.close()
+            begun = injector.unfinished()
+            injector.close()
             await interpreter.close()
+            if self._is_frozen() and begun is not None:
+                recorder.record("info", NEMESIS, begun.f, None, begun.value, "ended by a violation", None)
 
     async def _inject(self, interpreter: Interpreter, environment: Environment, operation: Operation) -> Any:
         if operation.f == COMPARE:
             return await self._compare(environment)
-        try:
-            async with asyncio.timeout(NEMESIS_TIMEOUT) as limit:
-                value = await self.test.nemesis.nemesis.invoke(environment, operation)
-        except TimeoutError as error:
-            if not limit.expired():  # a command on a node has a limit of its own, and words
-                raise InjectionError(str(error) or "a part of it was not done in time") from error
-            raise InjectionError(f"not done within {NEMESIS_TIMEOUT:g} s") from None
+        assert self.injector is not None
+        value = await self.injector.inject(operation, NEMESIS_TIMEOUT)
         if self.reducing:
             self.left_out |= frozenset(value["nodes"])
-        verb, _, kind = operation.f.partition("-")
-        assert self.leaders is not None
-        if verb == "start":
-            self.leaders.began(kind)
-            if self.test.script is None and isinstance(value, dict) and "moment" in value:
-                interpreter.extend(gen.nanoseconds(value["waited"]))
-        elif verb == "stop":
-            self.leaders.ended(kind)
-            if isinstance(value, dict) and (said := self.leaders.news()):
-                return {**value, "leaders": said}
+        if self.test.script is None and isinstance(value, dict) and "moment" in value:
+            interpreter.extend(gen.nanoseconds(value["waited"]))
         return value
 
     async def _compare(self, environment: Environment) -> Any:
@@ -356,7 +366,7 @@ class _Run:
         bound = system.recovery_bound(options)
         return await replicas.compare(system, environment.cluster, options, bound, self._bug)
 
-    async def _main(self, interpreter: Interpreter) -> Generator | None:
+    async def _main(self, interpreter: Interpreter, recorder: Recorder) -> Generator | None:
         """Clients and nemesis together. Returns what is left of the clients' generator."""
         test = self.test
         self._begin("main")
@@ -374,7 +384,30 @@ class _Run:
         stopped = self.interrupted or self._given_up()
         if left is not None and test.script is not None and not stopped:
             # A fault that was begun in time was perhaps done later: a leader had to be awaited.
-            await self._phase(interpreter, gen.nemesis(left))
+            await self._phase(interpreter, gen.nemesis(left), await_clients=not test.script.healed_ns)
+            await self._idle_until(interpreter, recorder, test.script.healed_ns)
+        return None if left is None else gen.clients(left)
+
+    async def _idle_until(self, interpreter: Interpreter, recorder: Recorder, time_ns: int) -> None:
+        """Keep the cluster as it is until then: the run that a script repeats waited for something else."""
+        if (left_ns := time_ns - recorder.now()) > 0 and not self.interrupted:
+            await self._phase(interpreter, gen.nemesis(gen.sleep(left_ns / 1e9)), await_clients=False)
+
+    async def _redraw(
+        self, interpreter: Interpreter, recorder: Recorder, clients: Generator, kind: str, attempt: int
+    ) -> Generator | None:
+        """Run the clients with spare faults of one kind, and heal. Returns what is left of the clients."""
+        self._begin("redraw")
+        spare, now = self.test.nemesis.spare[kind], recorder.now()
+        try:
+            left = await self._phase(
+                interpreter,
+                gen.any_of(clients, gen.nemesis(spare.draw(attempt, now))),
+                deadline=now + gen.nanoseconds(spare.seconds),
+                await_clients=False,
+            )
+        finally:
+            await self._heal(interpreter)
         return None if left is None else gen.clients(left)
 
     async def _heal(self, interpreter: Interpreter) -> None:
@@ -401,6 +434,8 @@ class _Run:
         finally:
             self.reducing = False
         left = None if self._given_up() else await self._recover(environment, interpreter, recorder, clients)
+        if self.test.script is not None and not self._given_up():
+            await self._idle_until(interpreter, recorder, self.test.script.rejoined_ns)
         self.left_out = frozenset()
         await self._heal(interpreter)
         return left
@@ -428,7 +463,8 @@ class _Run:
 
         free = healed
         """Since when the clients do what they like."""
-        earliest = 0 if test.script is None or self.left_out else test.script.recovered_ns
+        script = test.script
+        earliest = 0 if script is None else script.rejoined_ns if self.left_out else script.recovered_ns
 
         def recovered(event: Op) -> bool:
             if event.type == "ok" and event.node is not None:
@@ -512,36 +548,29 @@ class _Run:
         return lambda thread: isinstance(thread, int) and self.test.node(thread) in nodes
 
     async def _finish(self, interpreter: Interpreter, cluster: Cluster, recorder: Recorder) -> None:
-        """The final operations, at the test's rate: what retries must not flood a node that is down. A node
-        that has no process by now is not asked."""
+        """Do the final operations on every node that runs."""
         test = self.test
         self._begin("final")
-        unserved = any(problem.kind == "recovery" for problem in self.problems)
         running = {node for node in test.nodes if cluster.running(node)}
-        source = test.workload.final_generator(test)
-        if len(running) < len(test.nodes):
-            source = gen.on_threads(self._talks_to(running), source)
-        final = gen.clients(gen.keyed("final", gen.stagger(1 / test.rate, source)))
-        # Who has not recovered in time is asked once more, and not for long.
-        seconds = min(FINAL_TIMEOUT, 2 * test.operation_timeout) if unserved else FINAL_TIMEOUT
-        deadline = recorder.now() + gen.nanoseconds(seconds)
-        latest: dict[str, Op] = {}
-
-        def note(event: Op) -> bool:
-            latest[str(event.node)] = event
-            return False
-
-        # The reads may be of everything there is: begun anew each second, none might ever end.
-        await self._phase(interpreter, final, deadline=deadline, stop_when=note, patient=True)
-        failing = sorted(node for node, event in latest.items() if event.type != "ok")
-        if failing and not unserved and recorder.now() >= deadline:
-            # Checkers judge the nodes that answered, and would call the whole cluster valid.
-            last = latest[failing[0]]
-            self._problem(
-                "no-success",
-                f"the final operations still failed on {', '.join(failing)} after {seconds:g} s; "
-                f"the last {last.f}: {last.error}",
+        await self._final_round(interpreter, recorder, final_phase.final_operations(test, running))
+        if (others := final_phase.nodes_without_clients(test)) and not self._given_up():
+            interpreter.add_threads(others)
+            await self._final_round(
+                interpreter, recorder, final_phase.final_operations_of_others(test, running)
             )
+
+    async def _final_round(self, interpreter: Interpreter, recorder: Recorder, source: Source) -> None:
+        unserved = any(problem.kind == "recovery" for problem in self.problems)
+        # A node that has not recovered in time is asked once more, and not for long.
+        seconds = min(FINAL_TIMEOUT, 2 * self.test.operation_timeout) if unserved else FINAL_TIMEOUT
+        deadline = recorder.now() + gen.nanoseconds(seconds)
+        outcomes = final_phase.LastOutcomes()
+        # The reads may be of everything there is: begun anew each second, none might ever end.
+        await self._phase(interpreter, source, deadline=deadline, stop_when=outcomes.note, patient=True)
+        failures = outcomes.describe_failures(seconds)
+        if failures is not None and not unserved and recorder.now() >= deadline:
+            # Checkers judge the nodes that answered, and would call the whole cluster valid.
+            self._problem("no-success", failures)
 
     async def _phase(
         self,
@@ -584,6 +613,8 @@ class _Run:
 
     def _event(self, event: Op) -> None:
         self.observer.event(event)
+        if event.process == NEMESIS and self.injector is not None:
+            self.injector.note(event)
         if event.error is not None and self.errors.get(event.f) != UNSUPPORTED:
             self.errors[event.f] = event.error
         if event.type == "ok":  # of a nemesis all is `info`

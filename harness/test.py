@@ -8,14 +8,17 @@ from __future__ import annotations
 import asyncio
 import inspect
 from abc import abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from random import Random
 from typing import Any, ClassVar, Protocol, runtime_checkable
 
+from splitbrain.harness.fault_kinds import NETWORK
+from splitbrain.harness.faults import is_start, kind_name
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.interpreter import Client
+from splitbrain.harness.lookups import Lookup, Lookups
 from splitbrain.harness.systems import Options, Promise, System
 from splitbrain.harness.systems.keys import Below
 from splitbrain.harness.verdict import Verdict, Violation
@@ -134,6 +137,12 @@ class Environment:
     """The datacenter whose servers a fault hits; None: any one's."""
     taken: set[str] = field(default_factory=set)
     """Nodes that are being changed, and that nobody else may start: their disks may be elsewhere."""
+    started: list[str] = field(default_factory=list)
+    """Nodes that were started since the last start or stop of a fault. The run records and clears them."""
+    plans: list[tuple[float, str, Any]] = field(default_factory=list)
+    """The steps of the operation under way that take time, each as the event loop's time, a function and a
+    value in full. A run that ends meanwhile records them, so that its scenario can repeat them."""
+    lookups: Lookups = field(default_factory=Lookups)
     _starting: dict[str, asyncio.Lock] = field(default_factory=dict)
 
     async def start(self, node: str) -> None:
@@ -148,6 +157,7 @@ class Environment:
                 await self.cluster.start_again(node)
             else:
                 await self.system.start(self.cluster, self.runs(node), node)
+            self.started.append(node)
 
     def runs(self, node: str) -> Options:
         """What the node is started with: by an upgrade something else than the others."""
@@ -177,6 +187,16 @@ class Mark:
 
 
 @dataclass(frozen=True, slots=True)
+class SpareFaults:
+    """More faults of one kind, for a run in which that kind has not taken effect."""
+
+    draw: Callable[[int, int], Source]
+    """Takes the number of the attempt and the run's time in nanoseconds, and returns a schedule."""
+    seconds: float
+    """The length of such a schedule."""
+
+
+@dataclass(frozen=True, slots=True)
 class Package:
     """A nemesis with everything that belongs to it. Packages compose: `nemesis.compose`."""
 
@@ -202,6 +222,13 @@ class Package:
     change that."""
     skipped: Mapping[str, str] = field(default_factory=dict)
     """Faults asked for (by `all`) that this world cannot do, and why: said aloud in header and report."""
+    spare: Mapping[str, SpareFaults] = field(default_factory=dict)
+    """By kind."""
+
+    @property
+    def kinds(self) -> frozenset[str]:
+        """The kinds of fault that its nemesis can start."""
+        return frozenset(kind_name(f) for f in self.nemesis.fs if is_start(f))
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,6 +243,12 @@ class Script:
     """Whether the workload's final operations follow."""
     recovered_ns: int = 0
     """Before this the recovery is not over."""
+    healed_ns: int = 0
+    """Before this the heal does not begin, also if no operation is left. If 0, the script does not know the
+    times of the run's phases, and each phase ends with its last operation."""
+    rejoined_ns: int = 0
+    """Before this the nodes that the core has to do without do not come back."""
+    lookups: Sequence[Lookup] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -280,7 +313,7 @@ class Test:
         SetupError."""
         shaped = (
             self.options.distances()
-            or "start-network" in self.nemesis.nemesis.fs
+            or NETWORK.name in self.nemesis.kinds
             or {"loss", "duplication", "delay"} & self.nemesis.capabilities
         )
         return world.shaped_by() if shaped and isinstance(world, Shaping) else None

@@ -30,7 +30,8 @@ specification, the second what was really done, in full):
 The second of a `stop-` may also say who led meanwhile, as the run loop asked the system: `"leaders"`, a list
 of [seconds since the run began, node or None], one for each change. `"fell"` names those who fell into traps,
 and `"lacked"` those who ran into a limit of memory or descriptors. A fault of disks has as `"unwritten"` the
-nodes that have never written to theirs.
+nodes that have never written to theirs. Any completion may name the nodes that were `"restarted"` since the
+last one, and say why the fault is `"unverified"` (`harness.injection`).
 
 An order may also carry what a completion says, in full, in place of a specification: that is how a scenario
 repeats exactly what happened. What cannot be done (`harness.fault_values`) is an InjectionError.
@@ -48,10 +49,12 @@ from typing import Any
 
 from splitbrain.harness import fault_values
 from splitbrain.harness import generator as gen
+from splitbrain.harness.fault_kinds import kind_of
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import ABILITIES
 from splitbrain.harness.test import Environment, Nemesis, Package
 from splitbrain.harness.worlds import CAPABILITIES, InjectionError, shapes
+from splitbrain.nemesis.redraw import with_spare_faults
 from splitbrain.nemesis.schedule import Timing as Timing
 from splitbrain.nemesis.schedule import UnknownTarget
 
@@ -68,10 +71,6 @@ _ENOUGH_NODES = 5
 
 _OF_LINKS = shapes.KERNELS | {"cut", "resets"}
 """What a world can do to links, of which a single node has none."""
-
-_SPARING = frozenset({"disk", "clock"})
-"""Kinds that leave all nodes running and together: they take no turns with others. Power that goes while a
-disk is slow takes the most."""
 
 
 class NemesisError(Exception):
@@ -144,7 +143,7 @@ def package(
     if wanted == ["none"]:
         return NONE
     if wanted == ["swarm"]:
-        return _at(moment, swarm(capabilities, nodes, timing, seed, forbidden or {}))
+        return swarm(capabilities, nodes, timing, seed, forbidden or {}, moment)
     everything = wanted == ["all"]
     if len(wanted) > 1 and (alone := {"none", "all", "swarm"}.intersection(wanted)):
         raise NemesisError(f"{names}: {' and '.join(sorted(alone))} cannot be joined with others")
@@ -161,7 +160,7 @@ def package(
         name
         for name, factory in factories.items()
         if not together
-        and name not in _SPARING
+        and not (kind_of(name).spares_majority or kind_of(name).operator_action)
         and factory(nodes, timing, Random(0), capabilities).capabilities <= capabilities
     ]
     for name, factory in factories.items():
@@ -173,7 +172,7 @@ def package(
             turn=(taking_turns.index(name), len(taking_turns)) if name in taking_turns else (0, 1),
         )
         try:
-            made = factory(nodes, own, Random(f"{seed}/nemesis/{name}"), capabilities)
+            made = draw(name, factory, nodes, own, seed, capabilities)
         except UnknownTarget as error:
             raise NemesisError(f"{name}: {error}") from error
         lacking = made.capabilities - capabilities
@@ -188,17 +187,14 @@ def package(
     if skipped and not everything:
         raise NemesisError("; ".join(f"{name}: {why}" for name, why in skipped.items()))
     name = names if not everything else "all"
-    return _at(moment, compose(chosen, name=name, skipped={**skipped, **in_part}))
+    return compose(chosen, name=name, skipped={**skipped, **in_part}, moment=moment)
 
 
-def _at(moment: str, package: Package) -> Package:
-    """The package, with faults that wait for the moment, if there is one."""
-    from splitbrain.nemesis.moments import AtMoment, Postponed
-
-    if not moment:
-        return package
-    postponed = Postponed(gen.lift(package.generator))
-    return replace(package, nemesis=AtMoment(package.nemesis, moment), generator=postponed)
+def draw(name: str, factory: Factory, nodes: int, timing: Timing, seed: int, able: frozenset[str]) -> Package:
+    """Return the package that the seed draws for one nemesis. Raises UnknownTarget."""
+    return with_spare_faults(
+        lambda own, random: factory(nodes, own, random, able), timing, f"{seed}/nemesis/{name}"
+    )
 
 
 def _targets(
@@ -242,10 +238,12 @@ def incapable(lacking: frozenset[str], forbidden: Mapping[str, str]) -> str:
     return "; ".join([*parts, *sorted({why for name, why in forbidden.items() if name in lacking})])
 
 
-def compose(packages: Sequence[Package], *, name: str, skipped: Mapping[str, str]) -> Package:
+def compose(
+    packages: Sequence[Package], *, name: str, skipped: Mapping[str, str], moment: str = ""
+) -> Package:
     """One package that does what all of them do, each at its own times; they heal in the order given."""
     cores = [package.core for package in packages if package.core is not None]
-    return Package(
+    whole = Package(
         name=name,
         capabilities=frozenset[str]().union(*(package.capabilities for package in packages)),
         nemesis=Composed([package.nemesis for package in packages]),
@@ -253,14 +251,16 @@ def compose(packages: Sequence[Package], *, name: str, skipped: Mapping[str, str
         final_generator=gen.concat(*(package.final_generator for package in packages)),
         marks=tuple(mark for package in packages for mark in package.marks),
         core=gen.concat(*cores) if cores else None,
-        asked=tuple(
-            frozenset(f.removeprefix("start-") for f in package.nemesis.fs if f.startswith("start-"))
-            for package in packages
-            if package.generator is not None
-        ),
-        safety_only=any(package.safety_only for package in packages),
+        asked=tuple(package.kinds for package in packages if package.generator is not None),
+        safety_only=any(package.safety_only or kind_of(package.name).safety_only for package in packages),
         skipped=skipped,
+        spare={kind: spare for package in packages for kind, spare in package.spare.items()},
     )
+    if not moment:
+        return whole
+    from splitbrain.nemesis.moments import at_moment
+
+    return at_moment(moment, whole, packages)
 
 
 class Composed:

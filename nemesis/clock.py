@@ -59,16 +59,17 @@ class Clock:
             for node in cluster.nodes:
                 await cluster.set_clock(node, RIGHT)
             return {}
+        note: dict[str, Any] = {}
         if isinstance(operation.value, Mapping):
             skews = {node: Skew(**clock) for node, clock in operation.value["clocks"].items()}
         else:
             target, kind = (operation.value, None) if isinstance(operation.value, str) else operation.value
-            nodes, _ = await targets.processes(environment, target)
+            nodes, note = await targets.processes(environment, target)
             skews = {node: _drawn(environment.random, kind, cluster.capabilities) for node in nodes}
         self._touched.update(skews)
         for node, skew in skews.items():
             await cluster.set_clock(node, skew)
-        return {"clocks": {node: _told(skew) for node, skew in skews.items()}}
+        return {"clocks": {node: _told(skew) for node, skew in skews.items()}, **note}
 
     async def _offsets(self, environment: Environment) -> dict[str, float]:
         """By how many seconds each is off; without those that do not run, or are paused."""

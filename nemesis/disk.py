@@ -105,10 +105,10 @@ def broken_disk(nodes: int, timing: Timing, random: Random, able: frozenset[str]
     ]
     return replace(
         disk(nodes, replace(timing, targets=()), random, able),
+        name="broken-disk",
         capabilities=frozenset(f"{condition} disk" for condition in possible),
         wants=frozenset(f"{condition} disk" for condition in conditions),
         generator=faults("disk", specifications, timing, random),
-        safety_only=True,
     )
 
 

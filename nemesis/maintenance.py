@@ -7,7 +7,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Any
 
@@ -22,35 +22,63 @@ OPERATION = "operation: "
 
 
 class Maintenance:
-    """The nemesis: `start-maintenance` with [target, operation] as its value; `stop-maintenance` says that it
-    is over. What a node refuses is told, and no fault of anybody's."""
+    """The nemesis: `start-maintenance` takes [target, operation]. A refusal is recorded as such.
+
+    If other faults come too, the start returns at once and records `"background": true`, so that they can hit
+    a node while it works. `stop-maintenance` then waits for the work, and records which nodes have `done` it.
+    """
 
     fs = frozenset({"start-maintenance", "stop-maintenance"})
 
+    def __init__(self, background: bool = False) -> None:
+        self._background = background
+        self._working: list[asyncio.Task[tuple[list[str], dict[str, Any]]]] = []
+
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         if operation.f == "stop-maintenance":
-            return {}
-        given, system = operation.value, environment.system
-        target, work = (given, given["condition"]) if isinstance(given, Mapping) else given
+            working, self._working = self._working, []
+            if not working:
+                return {}
+            done, refused = (await asyncio.gather(*working))[-1]
+            return {"done": done, **refused}
+        given, background = operation.value, self._background
+        if isinstance(given, Mapping):
+            target, work = (
+                {**given, "nodes": [*given["nodes"], *given.get("refused", ())]},
+                given["condition"],
+            )
+            background = given.get("background", False)
+        else:
+            target, work = given
         loop = asyncio.get_running_loop()
         began = loop.time()
         nodes, note = await targets.processes(environment, target)
         waited = round(loop.time() - began, 9)
-        do: Any = system  # an `Operated` one, or the run would not be able to
-        outcomes = await asyncio.gather(
-            *(do.operate(environment.cluster, environment.runs(node), node, work) for node in nodes),
-            return_exceptions=True,
-        )
-        refused = {}
-        for node, outcome in zip(nodes, outcomes, strict=True):
-            if isinstance(outcome, (Refused, Indeterminate, OSError)):
-                refused[node] = str(outcome) or "no answer in time"
-            elif isinstance(outcome, BaseException):
-                raise outcome
-        done = [node for node in nodes if node not in refused]
-        said = {"refused": refused} if refused else {}
-        told = {"target": targets.name(target), "nodes": done, "condition": work, "waited": waited}
-        return {**told, **said, **note}
+        told = {"target": targets.name(target), "nodes": nodes, "condition": work, "waited": waited, **note}
+        if background:
+            self._working.append(loop.create_task(_operate(environment, nodes, work)))
+            return {**told, "background": True}
+        environment.plans.append((loop.time(), operation.f, told))
+        done, refused = await _operate(environment, nodes, work)
+        return {**told, "nodes": done, **refused}
+
+
+async def _operate(
+    environment: Environment, nodes: Sequence[str], work: str
+) -> tuple[list[str], dict[str, Any]]:
+    """Return the nodes that completed the work, and the field `refused` if any did not."""
+    system: Any = environment.system  # an `Operated` one, or the run would lack the capability
+    outcomes = await asyncio.gather(
+        *(system.operate(environment.cluster, environment.runs(node), node, work) for node in nodes),
+        return_exceptions=True,
+    )
+    refused = {}
+    for node, outcome in zip(nodes, outcomes, strict=True):
+        if isinstance(outcome, (Refused, Indeterminate, OSError)):
+            refused[node] = str(outcome) or "no answer in time"
+        elif isinstance(outcome, BaseException):
+            raise outcome
+    return [node for node in nodes if node not in refused], {"refused": refused} if refused else {}
 
 
 def maintenance(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
@@ -60,7 +88,7 @@ def maintenance(nodes: int, timing: Timing, random: Random, able: frozenset[str]
     return Package(
         name="maintenance",
         capabilities=frozenset({"operations"}),
-        nemesis=Maintenance(),
+        nemesis=Maintenance(background=not timing.alone),
         generator=faults("maintenance", specifications, timing, random),
         final_generator=Operation("stop-maintenance"),
         marks=(

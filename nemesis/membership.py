@@ -74,8 +74,11 @@ class Membership:
         begun = loop.time()
         nodes, note = await targets.processes(environment, target)
         waited = round(loop.time() - begun, 9)
+        if isinstance(given, Mapping):  # in a move or a clone, the order says which node is which
+            nodes.sort(key=list(given["nodes"]).index)
         nodes = self._chosen(environment, nodes, change)
         environment.taken.update(nodes)
+        environment.plans.append((loop.time(), operation.f, {"change": change, "nodes": nodes}))
         done = change
         if change in LOSES_A_DISK and nodes and (why := await self._spared(environment, nodes[0])):
             done, note = "restart", {"note": f"{why}: it was only restarted"}

@@ -7,60 +7,113 @@
 A schedule says from when on the moment counts. If it does not come soon, the fault comes without it, and the
 history says so. The schedule stands still meanwhile, and the run lasts as much longer: each fault is as long
 as it was to be, and clients work throughout.
+
+Operators' actions may be what logs the line. So in a run with both, the actions keep their times, and each
+fault waits for the line until the time limit (`Provoked`).
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
-from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
-from splitbrain.harness.generator.core import Wrapper
-from splitbrain.harness.history import NEMESIS, Op
-from splitbrain.harness.systems import Reconfigurable, who_leads
+from splitbrain.harness import generator as gen
+from splitbrain.harness.fault_kinds import KILL, kind_of
+from splitbrain.harness.faults import AWAIT_MOMENT, is_start
+from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step
+from splitbrain.harness.history import Op
+from splitbrain.harness.instants import await_idle
+from splitbrain.harness.systems import Reconfigurable
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.test import Environment, Nemesis
-from splitbrain.harness.worlds import InjectionError, SetupError
+from splitbrain.harness.test import Environment, Nemesis, Package
+from splitbrain.harness.worlds import Cluster, InjectionError, SetupError
 from splitbrain.nemesis import NemesisError, targets
+from splitbrain.nemesis.schedule import Postponed as Postponed
+from splitbrain.nemesis.schedule import postponed
 
 ELECTION, LOG = "election", "log:"
 
 PATIENCE_SECONDS = 5.0
 """How long a moment is waited for: elections are over by then."""
 _POLL_SECONDS = 0.01
+_LOG_POLL_SECONDS = 0.001
+"""The work that a line announces may be over within milliseconds."""
+_WATCH_SECONDS = 1.0
+"""The longest `await-moment`. The run cannot end while one lasts."""
 
 
-class Postponed(Wrapper, frozen=True):
-    """A schedule that stands still while a fault waits for its moment."""
+def at_moment(moment: str, whole: Package, parts: Sequence[Package]) -> Package:
+    """Return the package that is composed of these parts, with faults that wait for the moment."""
+    actions = [part for part in parts if all(kind_of(name).operator_action for name in part.kinds)]
+    faults = [part for part in parts if part not in actions and part.generator is not None]
+    if not (moment.startswith(LOG) and actions and faults):
+        generator = Postponed(gen.lift(whole.generator))
+        return replace(whole, nemesis=AtMoment(whole.nemesis, moment), generator=generator)
+    return replace(
+        whole,
+        nemesis=AtMoment(whole.nemesis, moment, frozenset(f for part in actions for f in part.nemesis.fs)),
+        generator=Provoked(
+            actions=gen.any_of(*(part.generator for part in actions)),
+            faults=gen.any_of(*(part.generator for part in faults)),
+        ),
+        spare={kind: spare for part in actions for kind, spare in part.spare.items()},
+    )
 
+
+class Provoked(msgspec.Struct, frozen=True):
+    """Two schedules: operators' actions, which keep their times, and faults, which wait for a line in a log.
+
+    The nemesis does one operation at a time. So a fault waits in `await-moment` operations, each of which
+    ends before the next action is due.
+    """
+
+    actions: Generator
+    faults: Generator
     late: int = 0
-    """Nanoseconds."""
+    """Nanoseconds by which the faults are postponed."""
+    waiting_since: int | None = None
+    has_come: bool = False
+    """Whether the line has just appeared."""
 
     def op(self, context: Context) -> Step:
-        step = self.source.op(context.at(context.time - self.late))
-        if step is None or step is PENDING:
-            return step
-        operation, source = step
-        assert operation.time is not None
-        later = msgspec.structs.replace(operation, time=operation.time + self.late)
-        return later, msgspec.structs.replace(self, source=source)
+        action, fault = self.actions.op(context), postponed(self.faults, context, self.late)
+        action_ns, fault_ns = _time_of(action), _time_of(fault)
+        if isinstance(action, tuple) and action_ns <= fault_ns and not self.has_come:
+            return action[0], msgspec.structs.replace(self, actions=action[1])
+        if not isinstance(fault, tuple):
+            return PENDING if PENDING in (action, fault) else None
+        operation, faults = fault
+        if not is_start(operation.f):
+            return operation, msgspec.structs.replace(self, faults=faults)
+        if self.has_come:
+            return operation, Provoked(self.actions, faults, self.late)
+        seconds = min(_WATCH_SECONDS, (action_ns - fault_ns) / 1e9)
+        since = operation.time if self.waiting_since is None else self.waiting_since
+        watch = msgspec.structs.replace(operation, f=AWAIT_MOMENT, value=seconds)
+        return watch, msgspec.structs.replace(self, waiting_since=since)
 
     def update(self, context: Context, event: Op) -> Generator:
-        late = self.late
-        if event.process == NEMESIS and isinstance(event.value, Mapping) and "moment" in event.value:
-            late += nanoseconds(event.value["waited"])
-        return msgspec.structs.replace(self, source=self.source.update(context, event), late=late)
+        actions, faults = self.actions.update(context, event), self.faults.update(context, event)
+        if event.f == AWAIT_MOMENT and isinstance(event.value, Mapping) and event.value["node"] is not None:
+            assert self.waiting_since is not None
+            return Provoked(actions, faults, self.late + event.time - self.waiting_since, has_come=True)
+        return msgspec.structs.replace(self, actions=actions, faults=faults)
+
+
+def _time_of(step: Step) -> float:
+    return step[0].time if isinstance(step, tuple) and step[0].time is not None else float("inf")
 
 
 class AtMoment:
-    """A nemesis whose faults begin at a moment."""
+    """A nemesis whose faults begin at a moment, except for the functions that are `exempt`."""
 
-    def __init__(self, nemesis: Nemesis, moment: str) -> None:
+    def __init__(self, nemesis: Nemesis, moment: str, exempt: frozenset[str] = frozenset()) -> None:
         """Raises NemesisError."""
         if moment != ELECTION and not (moment.startswith(LOG) and moment != LOG):
             raise NemesisError(
@@ -69,54 +122,96 @@ class AtMoment:
         self.fs = nemesis.fs
         self._nemesis = nemesis
         self._moment = moment
+        self._exempt = exempt
+        self._logs: _Logs | None = None
+        """What consecutive `await-moment` operations have read."""
+        self._logged: str | None = None
+        """The node in whose log the last of them found the line."""
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
-        spelt_out = isinstance(operation.value, Mapping) and "moment" in operation.value
-        if not operation.f.startswith("start-") or spelt_out:
+        if operation.f == AWAIT_MOMENT:
+            return await self._watch(environment.cluster, operation.value)
+        self._logs = None
+        given = operation.value if isinstance(operation.value, Mapping) else {}
+        if "deposed" in given:
+            await _repeat_election(environment, given)
+        is_recorded = "moment" in given or "nodes" in given
+        if not is_start(operation.f) or operation.f in self._exempt or is_recorded:
             return await self._nemesis.invoke(environment, operation)
         loop = asyncio.get_running_loop()
         began = loop.time()
         note: dict[str, Any] = {}
         environment = targets.at_home(environment)
+        logged, self._logged = self._logged, None
         try:
             async with asyncio.timeout(PATIENCE_SECONDS):
                 if self._moment == ELECTION:
-                    await _election(environment)
+                    await _election(environment, note)
                 else:
-                    teller = await _line(environment, self._moment.removeprefix(LOG))
-                    environment = replace(environment, one=teller)
+                    logged = logged or await _Logs(environment.cluster).await_line(self._text)
+                    environment = replace(environment, one=logged)
         except TimeoutError:
-            note = {
-                "note": f"{self._moment} did not come within {PATIENCE_SECONDS:g} s",
-                "missed": True,
-            }
+            note |= {"note": f"{self._moment} did not come within {PATIENCE_SECONDS:g} s", "missed": True}
+        await await_idle()
         waited = loop.time() - began
         told: dict[str, Any] = await self._nemesis.invoke(environment, operation)
-        more = told.get("waited", 0.0)
-        return {**told, "moment": self._moment, "waited": round(waited + more, 9), **note}
+        # Without `waited`, a fault begins at its completion: after it has waited for a leader, too.
+        waited = waited + told["waited"] if "waited" in told else loop.time() - began
+        return {**told, "moment": self._moment, "waited": round(waited, 9), **note}
+
+    @property
+    def _text(self) -> str:
+        return self._moment.removeprefix(LOG)
+
+    async def _watch(self, cluster: Cluster, seconds: float) -> dict[str, Any]:
+        logs = self._logs = self._logs or _Logs(cluster)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                self._logged = await logs.await_line(self._text)
+        return {"awaited": self._moment, "node": self._logged}
 
 
-async def _election(environment: Environment) -> None:
-    """Return as soon as another node leads than did."""
-    system, cluster, options = environment.system, environment.cluster, targets.home(environment)
-    before = await who_leads(system, cluster, options)
+async def _election(environment: Environment, note: dict[str, Any]) -> None:
+    """Depose the leader, and return as soon as another node leads. Adds `deposed` to the note."""
+    system, cluster = environment.system, environment.cluster
+    loop = asyncio.get_running_loop()
+    began = loop.time()
+    before = await targets.ask_for_leader(environment)
+    await await_idle()
     if before is not None:
-        await _depose(environment, before)
+        others = [node for node in targets.servers(environment) if cluster.running(node) and node != before]
+        heir = environment.random.choice(others) if isinstance(system, Reconfigurable) and others else None
+        note["deposed"] = {"leader": before, "heir": heir, "after": round(loop.time() - began, 9)}
+        no_fault = {"nodes": [], "moment": ELECTION, "waited": note["deposed"]["after"], **note}
+        environment.plans.append((began, KILL.start, no_fault))
+        await _depose(environment, before, heir)
     while True:
-        if await who_leads(system, cluster, options) not in (None, before):
+        if await targets.ask_for_leader(environment) not in (None, before):
             return
         await asyncio.sleep(_POLL_SECONDS)
 
 
-async def _depose(environment: Environment, leader: str) -> None:
-    system, cluster, options = environment.system, environment.cluster, targets.home(environment)
-    servers = [node for node in targets.servers(environment) if cluster.running(node) and node != leader]
-    if isinstance(system, Reconfigurable) and servers:
+async def _repeat_election(environment: Environment, recorded: Mapping[str, Any]) -> None:
+    """Depose the leader as the recorded fault did, and wait as long as it did."""
+    loop = asyncio.get_running_loop()
+    deposed, due = recorded["deposed"], loop.time() + recorded["waited"]
+    with suppress(TimeoutError):
+        async with asyncio.timeout(PATIENCE_SECONDS):
+            await asyncio.sleep(deposed["after"])
+            await await_idle()
+            await _depose(environment, deposed["leader"], deposed["heir"])
+    await asyncio.sleep(due - loop.time())
+    await await_idle()
+
+
+async def _depose(environment: Environment, leader: str, heir: str | None) -> None:
+    system, cluster = environment.system, environment.cluster
+    if isinstance(system, Reconfigurable) and heir is not None:
         try:
-            if await system.hand_over(cluster, options, environment.random.choice(servers)):
+            if await system.hand_over(cluster, environment.options.home(leader), heir):
                 return
         except (Refused, Indeterminate, OSError):
-            pass  # there is nobody to hand over, or to ask
+            pass  # the leader cannot be reached, or cannot reach its heir
     await cluster.kill(leader)
     try:
         await environment.start(leader)
@@ -126,17 +221,23 @@ async def _depose(environment: Environment, leader: str) -> None:
         ) from error
 
 
-async def _line(environment: Environment, text: str) -> str:
-    """The node in whose log it appears next."""
-    cluster, wanted = environment.cluster, text.encode()
-    read = {node: _size(cluster.log(node)) for node in cluster.nodes}
-    while True:
-        for node in cluster.nodes:
-            said = _since(cluster.log(node), read[node])
-            if wanted in said:
-                return node
-            read[node] += said.rfind(b"\n") + 1  # the last line may have a way to go
-        await asyncio.sleep(_POLL_SECONDS)
+class _Logs:
+    """Follows the nodes' logs from their present ends."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._paths = {node: cluster.log(node) for node in cluster.nodes}
+        self._read = {node: _size(path) for node, path in self._paths.items()}
+
+    async def await_line(self, text: str) -> str:
+        """Return the node in whose log the text appears next."""
+        wanted = text.encode()
+        while True:
+            for node, path in self._paths.items():
+                new = _since(path, self._read[node])
+                self._read[node] += new.rfind(b"\n") + 1  # the last line may be incomplete
+                if wanted in new:
+                    return node
+            await asyncio.sleep(_LOG_POLL_SECONDS)
 
 
 def _size(log: Path) -> int:

@@ -139,13 +139,13 @@ async def _links(environment: Environment, specification: Any) -> tuple[list[Lin
         case "all":
             return everything, {}
         case "one":
-            one = environment.one or random.choice(nodes)
+            one = targets.one(environment)
             return [link for link in everything if one in link], {}
         case "leader":
             leader, note = await targets.leader(environment)
             return [link for link in everything if leader in link], note
         case "to-one" | "from-one":
-            one, end = environment.one or random.choice(nodes), specification == "to-one"
+            one, end = targets.one(environment), specification == "to-one"
             return [link for link in everything if link[end] == one], {}
         case "pair":
             pair = random.sample(nodes, 2)

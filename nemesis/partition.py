@@ -97,7 +97,7 @@ async def _grudge(environment: Environment, target: str | Mapping[str, Any]) -> 
             node, note = await targets.leader(environment, target)
             sides = grudges.split_one(nodes, node)
         case "one":
-            sides = grudges.split_one(nodes, environment.one or random.choice(nodes))
+            sides = grudges.split_one(nodes, targets.one(environment))
         case "halves":
             sides = grudges.bisect(nodes)
         case "random-halves" | "one-way":

@@ -22,12 +22,12 @@ from splitbrain.nemesis import Factory, targets
 from splitbrain.nemesis.process import start_again
 from splitbrain.nemesis.schedule import Timing, faults
 
-KINDS: Mapping[str, tuple[Scarcity, bool, str]] = {
-    "processor": (Scarcity(processor=0.1), False, "#c51b7d"),
-    "memory": (Scarcity(memory_mb=8.0), True, "#4d9221"),
-    "descriptors": (Scarcity(descriptors=0), True, "#b35806"),
+KINDS: Mapping[str, tuple[Scarcity, str]] = {
+    "processor": (Scarcity(processor=0.1), "#c51b7d"),
+    "memory": (Scarcity(memory_mb=8.0), "#4d9221"),
+    "descriptors": (Scarcity(descriptors=0), "#b35806"),
 }
-"""By its name: what there is, whether a program may end because of it, and the colour of the mark."""
+"""By name: the limit, and the colour of its mark in the report."""
 
 _COMPLAINT = re.compile(
     rb"too many open files|cannot allocate|out of memory|outofmemory|memoryerror|bad_alloc",
@@ -89,7 +89,7 @@ def _complains(log: Path, since: int) -> bool:
 
 
 def _factory(name: str) -> Factory:
-    scarcity, ends, colour = KINDS[name]
+    scarcity, colour = KINDS[name]
 
     def package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
         return Package(
@@ -99,7 +99,6 @@ def _factory(name: str) -> Factory:
             generator=faults(name, targets.kinds(nodes, "leader", "one", "minority"), timing, random),
             final_generator=Operation(f"stop-{name}"),
             marks=(Mark(name, frozenset({f"start-{name}"}), frozenset({f"stop-{name}"}), colour),),
-            safety_only=ends,
         )
 
     return package

@@ -8,7 +8,7 @@ them: what was only begun when the links heal has to be undone, too. The leader 
 and no target comes twice before all have come once.
 
 Where two faults at once leave no majority, kinds of faults take turns, if there is time for one turn of each:
-what cannot go on tests nothing. Those that spare every majority, as slow disks do, come at any time.
+what cannot go on tests nothing. Operators' actions, and faults that spare every majority, come at any time.
 
 Or reigns are short: leaders are hit one after the other, each soon after it was elected, before it could
 finish what its predecessor had begun.
@@ -21,7 +21,11 @@ from dataclasses import dataclass, replace
 from random import Random
 from typing import Any
 
-from splitbrain.harness.generator import Operation, nanoseconds
+import msgspec
+
+from splitbrain.harness.generator import Context, Generator, Operation, Step, nanoseconds
+from splitbrain.harness.generator.core import Wrapper
+from splitbrain.harness.history import NEMESIS, Op
 
 LEADER = "leader"
 NEXT_LEADER = "next-leader"
@@ -73,6 +77,38 @@ class UnknownTarget(Exception):
     """A nemesis hits nothing of that name; the message lists what it can hit."""
 
 
+class Postponed(Wrapper, frozen=True):
+    """A schedule that begins late, and stands still while a fault waits for its moment."""
+
+    late: int = 0
+    """Nanoseconds."""
+
+    def op(self, context: Context) -> Step:
+        step = postponed(self.source, context, self.late)
+        return (step[0], Postponed(step[1], self.late)) if isinstance(step, tuple) else step
+
+    def update(self, context: Context, event: Op) -> Generator:
+        late = self.late
+        if event.process == NEMESIS and isinstance(event.value, Mapping) and "moment" in event.value:
+            late += nanoseconds(event.value["waited"])
+        return Postponed(self.source.update(context, event), late)
+
+
+def postponed(source: Generator, context: Context, late: int) -> Step:
+    """Return the next step of a schedule that runs so many nanoseconds late."""
+    step = source.op(context.at(context.time - late))
+    if not isinstance(step, tuple):
+        return step
+    operation, rest = step
+    assert operation.time is not None
+    return msgspec.structs.replace(operation, time=operation.time + late), rest
+
+
+def shortest_turn(fault_seconds: float) -> float:
+    """Return the seconds of the shortest turn that has room for a fault of this length."""
+    return fault_seconds / (_LATEST_STOP - _LATEST_START)
+
+
 def varied(timing: Timing, random: Random) -> Timing:
     """Some other timing, for those who run many times: one in four with short reigns.
 
@@ -99,7 +135,7 @@ def faults(
     targets = chosen(targets, timing.targets)
     lead_in = min(LEAD_IN, timing.time_limit / 10)
     least_seconds = max(timing.fault_seconds, timing.long_fault_seconds)
-    least_period = least_seconds / (_LATEST_STOP - _LATEST_START)
+    least_period = shortest_turn(least_seconds)
     seconds = timing.time_limit - lead_in
     number, kinds = timing.turn if timing.turn[1] * least_period <= seconds else (0, 1)
     count = max(2, kinds, int(seconds / (timing.interval or max(timing.period / kinds, least_period))))

@@ -30,7 +30,12 @@ CORE = 1 / 3
 
 
 def swarm(
-    capabilities: frozenset[str], nodes: int, timing: Timing, seed: int, forbidden: Mapping[str, str]
+    capabilities: frozenset[str],
+    nodes: int,
+    timing: Timing,
+    seed: int,
+    forbidden: Mapping[str, str],
+    moment: str = "",
 ) -> Package:
     """The mixture that a seed draws, of what the world can do. `forbidden`: as `nemesis.package` has it."""
     random = Random(f"{seed}/swarm")
@@ -59,7 +64,7 @@ def swarm(
     packages: list[Package] = []
     for name, factory in factories.items():
         own = replace(timing, period=random.choice(PERIODS))
-        package = factory(nodes, own, Random(f"{seed}/nemesis/{name}"), capabilities)
+        package = nemesis.draw(name, factory, nodes, own, seed, capabilities)
         if name in drawn:
             packages.append(package)
         elif name == "kill" and core:
@@ -69,7 +74,7 @@ def swarm(
         for name, needed in lacking.items()
         if needed & forbidden.keys()
     }
-    made = nemesis.compose(packages, name="swarm", skipped=skipped)
+    made = nemesis.compose(packages, name="swarm", skipped=skipped, moment=moment)
     # Nobody asked for one of them by its name.
     asked = (frozenset[str]().union(*made.asked),)
     return replace(made, core=Operation("start-kill", "minority") if core else None, asked=asked)

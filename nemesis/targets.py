@@ -15,7 +15,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from splitbrain.harness.systems import Options, System, who_leads
+from splitbrain.harness.instants import await_idle
+from splitbrain.harness.systems import Options, System
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError
 from splitbrain.nemesis.grudges import majority
@@ -24,6 +25,9 @@ from splitbrain.nemesis.schedule import LEADER, NEXT_LEADER
 PROCESS_TARGETS = ("leader", "one", "minority", "majority", "all")
 DATACENTER = "datacenter"
 """All nodes of one of several."""
+
+ALL_DOWN = "all_down"
+"""The field that is true in the completion of a fault that found no running node."""
 
 _LEADER_PATIENCE = 3.0
 """Seconds: an election under way is over by then."""
@@ -60,12 +64,21 @@ async def leader(environment: Environment, target: str = LEADER) -> tuple[str, d
     The next leader is taken soon after it is elected; it is who leads now, if that one goes on.
     """
     environment = at_home(environment)
-    if target == LEADER:
-        return await _present_leader(environment)
-    await _end_of_reign(environment)
+    if target != LEADER:
+        await _end_of_reign(environment)
     found = await _present_leader(environment)
-    await asyncio.sleep(environment.random.random() * environment.random.choice(_REIGNS))
+    if target != LEADER:
+        await asyncio.sleep(environment.random.random() * environment.random.choice(_REIGNS))
+    await await_idle()
     return found
+
+
+def one(environment: Environment) -> str:
+    """Return the node that the target `one` means for a fault of links: a running one, if there is any."""
+    cluster, random = environment.cluster, environment.random
+    node = environment.one or random.choice(cluster.nodes)
+    running = [other for other in cluster.nodes if cluster.running(other)]
+    return node if node in running or not running else random.choice(running)
 
 
 def datacenter(environment: Environment) -> Sequence[str]:
@@ -80,7 +93,7 @@ async def _present_leader(environment: Environment) -> tuple[str, dict[str, Any]
     try:
         async with asyncio.timeout(_LEADER_PATIENCE if named else 0):
             while True:
-                node = await _who_leads(environment)
+                node = await ask_for_leader(environment)
                 if node in cluster.nodes:
                     return node, {}
                 if node is not None:
@@ -99,19 +112,20 @@ async def _present_leader(environment: Environment) -> tuple[str, dict[str, Any]
 
 async def _end_of_reign(environment: Environment) -> None:
     """Wait until the present leader leads no more, if there is one; a little, at most."""
-    present = await _who_leads(environment)
+    present = await ask_for_leader(environment)
     try:
         async with asyncio.timeout(_LEADER_PATIENCE):
             while present is not None:
                 await asyncio.sleep(_LEADER_POLL)
-                if await _who_leads(environment) != present:
+                if await ask_for_leader(environment) != present:
                     break
     except TimeoutError:
         pass
 
 
-async def _who_leads(environment: Environment) -> str | None:
-    return await who_leads(environment.system, environment.cluster, home(environment))
+async def ask_for_leader(environment: Environment) -> str | None:
+    """Return the leader of the fault's datacenter, if the system names one in time."""
+    return await environment.lookups.ask(environment.system, environment.cluster, home(environment))
 
 
 async def unwritten(environment: Environment, nodes: Sequence[str]) -> dict[str, Any]:
@@ -123,7 +137,7 @@ async def unwritten(environment: Environment, nodes: Sequence[str]) -> dict[str,
 
 def kinds(nodes: int, *possible: str) -> list[str]:
     """Those of the specifications that mean somebody: of fewer than three nodes there is no minority."""
-    return [one for one in possible if nodes >= 3 or one != "minority"]
+    return [target for target in possible if nodes >= 3 or target != "minority"]
 
 
 def name(target: Any) -> Any:
@@ -158,7 +172,10 @@ async def processes(
         raise ValueError(f"no such target: {target!r}; there are {', '.join(PROCESS_TARGETS)}, {DATACENTER}")
     running = [node for node in cluster.nodes if cluster.running(node)]
     hit = [node for node in running if node in chosen]
-    if running and not hit and not isinstance(target, Mapping):
+    if not running and not isinstance(target, Mapping):
+        return [], {"note": "no node was running", ALL_DOWN: True}
+    if not hit and not isinstance(target, Mapping):
         others = [node for node in running if node in possible] or running
-        return [random.choice(others)], {"note": "no process ran there any more; another node was chosen"}
+        why = "no process ran there any more" if chosen else "so few servers have no minority"
+        return [random.choice(others)], {"note": f"{why}; another node was chosen"}
     return hit, note

@@ -41,6 +41,7 @@ class Upgrade:
         began = loop.time()
         nodes, note = await targets.processes(environment, operation.value)
         waited = round(loop.time() - began, 9)
+        environment.plans.append((loop.time(), operation.f, {"nodes": nodes}))
         await self._roll(environment, nodes, environment.options.upgraded())
         to = list(map(redaction.assignment, environment.options.upgrade_to))
         return {"target": targets.name(operation.value), "nodes": nodes, "to": to, "waited": waited, **note}

@@ -23,13 +23,16 @@ import msgspec
 from splitbrain.harness import fault_values, registry
 from splitbrain.harness.assembly import besides, checkers_here, record_of, test_of
 from splitbrain.harness.assembly import workload as workload_of
-from splitbrain.harness.faults import began_ns
+from splitbrain.harness.fault_kinds import KILL
+from splitbrain.harness.faults import kind_name
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.history import History
 from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.judge import judge, unanswered
+from splitbrain.harness.lookups import Lookup
 from splitbrain.harness.progress import Phases
 from splitbrain.harness.run import run_in
+from splitbrain.harness.simulation.recording import Course, recorded_faults, recorded_lookups
 from splitbrain.harness.simulation.script import Invocation, Scripted
 from splitbrain.harness.spec import BaseSpec, Spec, node_names
 from splitbrain.harness.store import KEPT, Results, TestRecord
@@ -41,7 +44,8 @@ from splitbrain.harness.worlds.sim import Sim
 from splitbrain.harness.worlds.sim.departures import Departure, Kind
 from splitbrain.harness.worlds.sim.loop import collector_off
 
-VERSION = 1
+VERSION = 2
+"""Version 2 added `healed`, `rejoined` and `lookups`. Their defaults give a file of version 1 its meaning."""
 
 MILLISECOND_NS = 1_000_000
 
@@ -60,7 +64,7 @@ class Fault(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
     @property
     def kind(self) -> str:
         """The package that understands it."""
-        return self.f.partition("-")[2]
+        return kind_name(self.f)
 
 
 class Departed(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
@@ -94,14 +98,19 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Nodes that are killed after the heal, for the others to recover without them; then they come back."""
     recovered: float = 0.0
     """Seconds before which the recovery is not over: some systems have to read for a while, and no more."""
+    healed: float = 0.0
+    """Seconds before which the faults are not healed, if that is within `time_limit`."""
+    rejoined: float = 0.0
+    """Seconds before which the nodes that are `left_out` do not come back."""
     operations: list[Invocation] = msgspec.field(default_factory=list)
     faults: list[Fault] = msgspec.field(default_factory=list)
     departures: list[Departed] = msgspec.field(default_factory=list)
+    lookups: list[Lookup] = msgspec.field(default_factory=list)
 
     @property
     def nemesis(self) -> str:
         """The packages whose faults occur, as on the command line."""
-        kinds = {fault.kind for fault in self.faults} | ({"kill"} if self.left_out else set())
+        kinds = {fault.kind for fault in self.faults} | ({KILL.name} if self.left_out else set())
         return ",".join(sorted(kinds)) or "none"
 
     def size(self) -> str:
@@ -137,10 +146,18 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
             Operation(fault.f, fault.value, time=nanoseconds(fault.at))
             for fault in sorted(self.faults, key=attrgetter("at"))
         ]
-        core = Operation("start-kill", {"nodes": self.left_out}) if self.left_out else None
+        core = Operation(KILL.start, {"nodes": self.left_out}) if self.left_out else None
         return replace(
             test,
-            script=Script(Scripted(operations), faults, self.final, nanoseconds(self.recovered)),
+            script=Script(
+                Scripted(operations),
+                faults,
+                self.final,
+                recovered_ns=nanoseconds(self.recovered),
+                healed_ns=nanoseconds(min(self.healed, self.time_limit)),
+                rejoined_ns=nanoseconds(min(self.rejoined, self.recovered)),
+                lookups=sorted(self.lookups, key=attrgetter("at")),
+            ),
             nemesis=replace(test.nemesis, core=core, safety_only=self.safety_only, asked=()),
         )
 
@@ -162,8 +179,10 @@ def read(path: Path) -> Scenario:
         scenario = msgspec.json.decode(path.read_bytes(), type=Scenario)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         raise BrokenScenario(f"{path}: {error}") from error
-    if scenario.version != VERSION:
-        raise BrokenScenario(f"{path}: version {scenario.version}; this program knows version {VERSION}")
+    if not 1 <= scenario.version <= VERSION:
+        raise BrokenScenario(
+            f"{path}: version {scenario.version}; this program knows versions 1 to {VERSION}"
+        )
     for wrong in _wrong(scenario):
         raise BrokenScenario(f"{path}: {wrong}")
     return scenario
@@ -197,6 +216,9 @@ def _wrong(scenario: Scenario) -> Iterator[str]:
                 f"departure {number}: no place {departed.place!r}; places are 'n1>n2 datagram', "
                 f"'n1>n2 stream' and 'n1 sync', of n1 to {nodes[-1]}"
             )
+    for number, lookup in enumerate(scenario.lookups):
+        if lookup.node not in nodes:
+            yield f"lookup {number}: there is no node {lookup.node}"
     for name in scenario.left_out:
         if name not in nodes:
             yield f"left_out: there is no node {name}"
@@ -207,7 +229,7 @@ def encode(scenario: Scenario) -> bytes:
     fields = msgspec.to_builtins(scenario)
     lines = []
     for name, value in fields.items():
-        if name in ("operations", "faults", "departures") and value:
+        if name in ("operations", "faults", "departures", "lookups") and value:
             items = ",\n    ".join(msgspec.json.encode(item).decode() for item in value)
             lines.append(f'  "{name}": [\n    {items}\n  ]')
         else:
@@ -349,8 +371,8 @@ def spell_out(
 ) -> Scenario:
     """The scenario of a run that has been."""
     departures = world.cluster.departures.happened if isinstance(world, Sim) and world.cluster else {}
-    heal = phases.first.get("heal", len(history))
-    faults, left_out = _faults(history, heal)
+    course = Course.of(phases, history)
+    faults, left_out = recorded_faults(history, course.heal_event)
     final = phases.first.get("final", len(history))
     return Scenario(
         **record.shared(),
@@ -359,36 +381,23 @@ def spell_out(
         workload=record.workload,
         nodes=len(record.nodes),
         rate=record.rate,
-        # Faults that waited for their moment have made it longer.
-        time_limit=max(record.time_limit, int(history.time[heal - 1]) / 1e9 if record.moment and heal else 0),
+        time_limit=max(record.time_limit, course.healed),
         entropy=record.seed,
         safety_only=test.nemesis.safety_only,
         final=test.script is None or test.script.final,
-        recovered=int(history.time[final - 1]) / 1e9 if final else 0.0,
+        recovered=course.recovered,
+        healed=course.healed,
         left_out=left_out,
+        rejoined=course.rejoined,
         operations=[
             Invocation(op.time / 1e9, op.process % record.concurrency, op.f, op.key, op.value)
             for op in history.ops[:final]
             if op.type == "invoke" and isinstance(op.process, int)
         ],
-        faults=faults,
+        faults=[Fault(at_ns / 1e9, f, value) for at_ns, f, value in faults],
+        lookups=[*(test.script.lookups if test.script else ()), *recorded_lookups(history)],
         departures=[
             Departed(place, number, departure.kind, departure.delay_ns / MILLISECOND_NS)
             for (place, number), departure in departures.items()
         ],
     )
-
-
-def _faults(history: History, heal: int) -> tuple[list[Fault], list[str]]:
-    """What was done before the event `heal`, as it was done; and who was left out of the core after it."""
-    faults: list[Fault] = []
-    left_out: list[str] = []
-    for begun, completed in history.nemesis:
-        if completed is None or completed.error is not None:
-            continue
-        if begun.index < heal:
-            value = None if completed.f.startswith("stop-") else completed.value
-            faults.append(Fault(began_ns(begun, completed) / 1e9, completed.f, value))
-        elif completed.f.startswith("start-"):
-            left_out = list(completed.value["nodes"])
-    return faults, left_out

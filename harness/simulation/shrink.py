@@ -184,6 +184,7 @@ def _cut_the_end(state: Shrinking) -> None:
     state.change(
         operations=[one for one in state.best.operations if one.at <= end],
         faults=[one for one in state.best.faults if one.at <= end],
+        lookups=[one for one in state.best.lookups if one.at <= end],
         time_limit=min(state.best.time_limit, round(end + 0.1, 1)),
     )
 
@@ -286,6 +287,10 @@ def _drop_departures(state: Shrinking) -> None:
         if len(kept) < len(state.best.departures):
             state.change(departures=kept)
     _fewer(state, "departures", state.change, size_min=len(state.best.departures) // PARTS_MAX)
+
+
+def _drop_lookups(state: Shrinking) -> None:
+    _fewer(state, "lookups", state.leave_out, size_min=len(state.best.lookups) // 8)
 
 
 def _drop_faults(state: Shrinking) -> None:
@@ -426,7 +431,9 @@ def _renamed_value(value: Any, new: dict[str, str]) -> Any:
         renamed["nodes"] = [new[name] for name in value["nodes"] if name in new]
     if "leader" in value:
         renamed["leader"] = new.get(value["leader"])
-    for name in ("clocks", "damaged"):
+    if (deposed := renamed.pop("deposed", None)) and deposed["leader"] in new:
+        renamed["deposed"] = {**deposed, "leader": new[deposed["leader"]], "heir": new.get(deposed["heir"])}
+    for name in ("clocks", "damaged", "refused"):
         if name in value:
             renamed[name] = {new[node]: item for node, item in value[name].items() if node in new}
     return renamed
@@ -469,6 +476,7 @@ def _begin_at_once(state: Shrinking) -> None:
     state.change(
         operations=[_moved(one, -first) for one in state.best.operations],
         faults=[_moved(one, -first) for one in state.best.faults],
+        lookups=[_moved(one, -first) for one in state.best.lookups if one.at >= first],
     )
 
 
@@ -512,6 +520,7 @@ def _shorten(state: Shrinking) -> None:
 
 
 _REDUCTIONS: Sequence[Callable[[Shrinking], None]] = (
+    _drop_lookups,
     _drop_faults,
     _drop_the_rest_of_the_run,
     _drop_nodes,

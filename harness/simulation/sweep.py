@@ -30,7 +30,7 @@ import msgspec
 from splitbrain.harness import capacity, registry
 from splitbrain.harness.assembly import record_of
 from splitbrain.harness.assembly import workload as workload_of
-from splitbrain.harness.faults import hits
+from splitbrain.harness.faults import hits, is_start
 from splitbrain.harness.options import SIMULATED_WORLD, Options, options_for, resolve
 from splitbrain.harness.simulation.scenario import Scenario, Simulated, simulate_seed, write
 from splitbrain.harness.spec import BaseSpec, Spec, node_names
@@ -212,7 +212,7 @@ def _without_result(workload: str, seed: int, failure: str, summary: str, second
 
 def reached(played: Simulated) -> dict[str, int]:
     """Faults that hit anything and departures that happened, by kind."""
-    faults = [fault for fault in played.scenario.faults if fault.f.startswith("start-")]
+    faults = [fault for fault in played.scenario.faults if is_start(fault.f)]
     counts = Counter(fault.kind for fault in faults if hits(fault.value))
     counts.update(departed.kind for departed in played.scenario.departures)
     counts.update({"core": bool(played.scenario.left_out)})

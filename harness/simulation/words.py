@@ -85,13 +85,13 @@ def test(scenario: Scenario) -> str:
     for name_of_field, value in msgspec.to_builtins(scenario).items():
         if name_of_field in ("version", "failure"):
             continue
-        if name_of_field in ("operations", "faults", "departures"):
+        if name_of_field in _TYPES:
             if value:
                 fields.append(f"        {name_of_field}=[\n{_items(name_of_field, value)}        ],")
         elif name_of_field in ("workload", "time_limit") or value != getattr(defaults, name_of_field):
             fields.append(f"        {name_of_field}={value!r},")
     body = "\n".join(fields)
-    return (
+    return ("from splitbrain.harness.lookups import Lookup\n" if scenario.lookups else "") + (
         "from splitbrain.harness.simulation.scenario import Departed, Fault, Scenario, simulate\n"
         "from splitbrain.harness.simulation.script import Invocation\n\n\n"
         f"def test_{name}() -> None:\n"
@@ -101,7 +101,7 @@ def test(scenario: Scenario) -> str:
     )
 
 
-_TYPES = {"operations": "Invocation", "faults": "Fault", "departures": "Departed"}
+_TYPES = {"operations": "Invocation", "faults": "Fault", "departures": "Departed", "lookups": "Lookup"}
 
 
 def _items(field: str, values: list[list[Any]]) -> str:

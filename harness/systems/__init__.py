@@ -216,9 +216,9 @@ class System(Protocol):
     settings: Sequence[str] | None = ()
     """The names that `--setting` and `--upgrade-to` may set, and `start` finds in `options.extra`; None: the
     system itself says what it knows."""
-    packages: tuple[str, ...] = ()
+    packages: tuple[str, ...] = ("httptools", "msgpack", "msgspec", "sortedcontainers", "uvicorn", "uvloop")
     """Import names of the Python packages that the system's agent needs on a node. Worlds whose nodes have
-    their own file system send these, with their dependencies."""
+    their own file system send these, with their dependencies. Existing adapters rely on the default."""
 
     @abstractmethod
     def promises(self, options: Options) -> Mapping[str, Promise]:

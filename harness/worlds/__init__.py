@@ -333,6 +333,23 @@ class Enterable(Protocol):
 
 
 @runtime_checkable
+class Probed(Protocol):
+    """A cluster whose links and processes can be observed, to verify faults (`harness.audit`)."""
+
+    async def send_probes(self, token: str, links: Iterable[Link], count: int) -> None:
+        """Send so many datagrams over each link. Raises InjectionError if the nodes cannot."""
+        ...
+
+    async def receive_probes(self, token: str) -> Mapping[Link, int]:
+        """Return how many probes with the token have arrived since the last call, for links with any."""
+        ...
+
+    async def is_paused(self, node: str) -> bool | None:
+        """Whether the node's process stands still; None if that cannot be told."""
+        ...
+
+
+@runtime_checkable
 class Adopted(Protocol):
     """A cluster that somebody else has made, with the system running on it.
 

@@ -186,6 +186,16 @@ class Host:
             return float(process_ns - host_ns) / 1e9
         return float(process_ns - (before_ns + after_ns) // 2) / 1e9
 
+    async def is_paused(self) -> bool | None:
+        """Whether the node's process stands still; None if it does not run, or the init cannot tell."""
+        if self._main is None:
+            return None
+        try:
+            paused: bool | None = await self._channel.ask({"op": "is paused", "id": self._main})
+        except InjectionError:  # the supervisor of an adopted container does not know this request
+            return None
+        return paused
+
     async def reset(self, peers: Sequence[str], spared: Sequence[int]) -> Sequence[Stream]:
         """End the node's streams with these addresses (`worlds.reset`); which they were."""
         found: Sequence[Stream] = await self._channel.ask({"op": "reset", "peers": peers, "spared": spared})

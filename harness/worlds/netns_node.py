@@ -26,6 +26,10 @@ The messages are JSON, one a SEQPACKET datagram:
                                       own, in nanoseconds
     {"op": "reset", "peers": [address, ...], "spared": [port, ...]}
                                       answer carries the streams that were ended (`worlds.reset`)
+    {"op": "is paused", "id": 7}      answer carries whether that process stands still, if that is known
+    {"op": "probe port"}              answer carries the UDP port of `worlds.link_probe`
+    {"op": "send probes", "token": ..., "sender": name, "to": [[address, port], ...], "count": 1}
+    {"op": "receive probes", "token": ...}    answer carries the number of probes from each sender
     answers  {"ok": true}, with what was asked for as "told", or {"error": "in words"}
     notices  {"ended": 7, "status": wait status, "asked": whether a request caused it,
               "left": names of the processes that it left running}
@@ -41,11 +45,12 @@ import socket
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeVar
 
 from splitbrain.harness.worlds import linux, reset, scarcity
+from splitbrain.harness.worlds.link_probe import LinkProbe
 from splitbrain.harness.worlds.skew import Skew
 
 if TYPE_CHECKING:
@@ -215,6 +220,14 @@ class _Node:
                 return None if main is None else self._on_clock(lambda clock: clock.ask(main))
             case "reset":
                 return reset.reset(request["peers"], request["spared"])
+            case "is paused":
+                return self._is_paused(self._pid(request["id"]))
+            case "probe port":
+                return self._probe.port
+            case "send probes":
+                self._probe.send(request["token"], request["sender"], request["to"], request["count"])
+            case "receive probes":
+                return self._probe.receive(request["token"])
             case _ if self._damage is not None:
                 told = self._damage.inflict(request)
                 self.reap()  # rule 3: a trap may have sprung before it was cleared
@@ -222,6 +235,17 @@ class _Node:
             case op:
                 raise Refused(f"unknown request {op!r}")
         return None
+
+    @cached_property
+    def _probe(self) -> LinkProbe:
+        return LinkProbe()
+
+    def _is_paused(self, pid: int | None) -> bool | None:
+        # A processor limit stops and continues the process by itself, and so does the tracer of its clock.
+        if self.turn_ms is not None or (self._clock is not None and self._clock.is_off):
+            return None
+        states = {state for process, _, state in _threads() if process == str(pid)} - {*"tZXD"}
+        return states == {"T"} if states else None
 
     def _on_clock(self, do: Callable[[Clock], _Told]) -> _Told:
         from splitbrain.harness.worlds.clocks import node, vdso  # few nodes need it, and every one would pay

@@ -23,6 +23,9 @@ CLOCKS = frozenset({"clock offset", "clock drift", "clock strobe", "clock readin
 _LAST_WORDS_SECONDS = 5.0
 """How long a host that is about to be closed may take to end its node."""
 
+_PROBE_SECONDS = 0.005
+"""How long probes get to cross a link before they are counted."""
+
 
 class OnHosts(ABC):
     """Belongs to the event loop on which it comes up."""
@@ -39,6 +42,7 @@ class OnHosts(ABC):
         self._subscribers: list[Callable[[Exit], None]] = []
         self._client_hosts: dict[str | None, asyncio.Task[ClientHost]] = {}
         """The processes of clients: one beside the nodes (None), one behind each node's links."""
+        self._probe_ports: dict[str, int] = {}
 
     def log(self, node: str) -> Path:
         self._index[node]
@@ -103,6 +107,35 @@ class OnHosts(ABC):
         self.exits.append(record)
         for callback in self._subscribers:
             callback(record)
+
+    # --- Probes
+
+    async def send_probes(self, token: str, links: Iterable[Link], count: int) -> None:
+        if not self._probe_ports:
+            ports = await asyncio.gather(
+                *(self._hosts[node].ask({"op": "probe port"}) for node in self.nodes)
+            )
+            self._probe_ports = dict(zip(self.nodes, ports, strict=True))
+        targets: dict[str, list[tuple[str, int]]] = {}
+        for sender, receiver in links:
+            targets.setdefault(sender, []).append((self.address(receiver), self._probe_ports[receiver]))
+        order = {"op": "send probes", "token": token, "count": count}
+        await asyncio.gather(
+            *(self._hosts[node].request({**order, "sender": node, "to": to}) for node, to in targets.items())
+        )
+        await asyncio.sleep(_PROBE_SECONDS)
+
+    async def receive_probes(self, token: str) -> Mapping[Link, int]:
+        order = {"op": "receive probes", "token": token}
+        counts = await asyncio.gather(*(self._hosts[node].ask(order) for node in self.nodes))
+        return {
+            (sender, receiver): count
+            for receiver, senders in zip(self.nodes, counts, strict=True)
+            for sender, count in senders.items()
+        }
+
+    async def is_paused(self, node: str) -> bool | None:
+        return await self._hosts[node].is_paused()
 
     # --- Streams
 

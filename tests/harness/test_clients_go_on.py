@@ -10,6 +10,7 @@ import pytest
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import NEMESIS, Op
+from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import KV, Disconnected
 
 if TYPE_CHECKING:
@@ -24,7 +25,8 @@ LATE = 3 * PATIENCE
 @pytest.fixture(autouse=True)
 def _impatient(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("splitbrain.harness.interpreter.PATIENCE", PATIENCE)
-    bench.change(operation_timeout=1.0, concurrency=1)
+    # One node, since every other would get a client of its own for the final reads.
+    bench.change(operation_timeout=1.0, concurrency=1, options=Options(nodes=("n1",), servers=1))
 
 
 async def first_is_late(kv: KV, operation: Operation) -> Any:

@@ -53,6 +53,7 @@ def test_a_replacement_that_failed_is_finished_when_everything_is_healed() -> No
             cluster.up.add(node)
 
         environment: Any = SimpleNamespace(
+            plans=[],
             cluster=cluster,
             system=Slow(),
             options=Options(cluster.nodes, servers=3),
@@ -91,6 +92,7 @@ def test_a_server_is_replaced_once_the_last_one_is_a_member() -> None:
             cluster.up.add(node)
 
         environment: Any = SimpleNamespace(
+            plans=[],
             cluster=cluster,
             system=system,
             options=Options(cluster.nodes, servers=3),

@@ -109,6 +109,7 @@ class SimCluster:
         self._processes = 0
         self._closed = False
         self._tells = tells
+        self._probes: dict[Link, int] = {}
         clocks = Stream(seed, "clocks")
         for number, name in enumerate(nodes, 1):
             host = Host(name, f"10.0.{number >> 8}.{number & 255}", number)
@@ -159,6 +160,17 @@ class SimCluster:
         """How many datagrams and how many segments of streams were sent so far, clients' included."""
         wires = self._network.wires()
         return sum(wire.datagrams for wire in wires), sum(wire.segments for wire in wires)
+
+    async def send_probes(self, token: str, links: Iterable[Link], count: int) -> None:
+        self._probes = {link: arrived for link in links if (arrived := self._network.probe(link, count))}
+
+    async def receive_probes(self, token: str) -> Mapping[Link, int]:
+        arrived, self._probes = self._probes, {}
+        return arrived
+
+    async def is_paused(self, node: str) -> bool | None:
+        process = self._nodes[node].process
+        return None if process is None or self.violation is not None else not process.runs
 
     # --- Processes
 

@@ -29,6 +29,7 @@ import heapq
 import signal
 import sys
 import threading
+from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -148,6 +149,7 @@ class SimulatedLoop(Endpoints):
         self.on_error: Callable[[Process | None, Details], None] | None = None
         """Told of exceptions that nobody handles; without it they go to the log."""
         self._queue: list[tuple[int, int, Callback]] = []
+        self._when_idle: deque[Callable[[], object]] = deque()
         self._compact_at = _TIMERS_KEPT
         self._numbers = 0
         self._moment_began = 0
@@ -247,6 +249,9 @@ class SimulatedLoop(Endpoints):
 
     def _advance(self, ready: Any) -> None:
         """Jump to the next moment at which something is due."""
+        if self._when_idle:
+            self.call_soon(self._when_idle.popleft(), context=harness_context())
+            return
         queue, pop = self._queue, heapq.heappop
         while queue:
             when_ns, _, callback = pop(queue)
@@ -356,6 +361,10 @@ class SimulatedLoop(Endpoints):
 
     call_soon_threadsafe = call_soon  # type: ignore[assignment]
     """There is one thread: no other may be started while processes run."""
+
+    def call_when_idle(self, callback: Callable[[], object]) -> None:
+        """Call the harness back when no other callback is ready, before time advances."""
+        self._when_idle.append(callback)
 
     def call_later(  # type: ignore[override]
         self,

@@ -122,6 +122,16 @@ class Network:
             for target, wire in source.wires.items():
                 wire.take_shape(self._shapes.get((source.name, target.name), ORDINARY))
 
+    def probe(self, link: Link, count: int) -> int:
+        """Return how many of so many datagrams would cross the link, on average.
+
+        Nothing is sent: that would renumber the link's datagrams, and with them a scenario's departures.
+        """
+        wire = self.hosts[link[0]].wires.get(self.hosts[link[1]])
+        passes = link not in self._cut if wire is None else wire.passes()
+        shape = self._shapes.get(link, ORDINARY) if wire is None else wire.shape
+        return int(count * (1 - shape.lost)) if passes else 0
+
     def reset(self, links: Collection[Link]) -> int:
         """Reset the streams that stand between these hosts; how many there were."""
         pairs = {frozenset(link) for link in links}

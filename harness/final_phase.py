@@ -1,0 +1,65 @@
+"""The operations of a run's final phase, and what their outcomes mean."""
+
+from __future__ import annotations
+
+from collections.abc import Set
+
+from splitbrain.harness import generator as gen
+from splitbrain.harness.generator import Generator, Source
+from splitbrain.harness.history import Op
+from splitbrain.harness.test import Test
+
+
+def nodes_without_clients(test: Test) -> tuple[str, ...]:
+    """Return the nodes that no thread talks to, because there are fewer clients than nodes."""
+    return test.nodes[test.concurrency :]
+
+
+def final_operations(test: Test, running: Set[str]) -> Generator:
+    """Return the workload's final operations, on the clients of the running nodes."""
+    source = test.workload.final_generator(test)
+    if len(running) < len(test.nodes):
+        source = gen.on_threads(
+            lambda thread: isinstance(thread, int) and test.node(thread) in running, source
+        )
+    return _paced(test, source)
+
+
+def final_operations_of_others(test: Test, running: Set[str]) -> Generator:
+    """Return the same for the threads that are added for `nodes_without_clients`.
+
+    The recovery has not waited for these nodes, so each is probed until it answers.
+    """
+    threads = {test.nodes.index(node) for node in nodes_without_clients(test) if node in running}
+    probes = gen.each_thread(gen.until_ok(gen.repeat(test.workload.probe())))
+    return _paced(
+        test, gen.on_threads(threads.__contains__, gen.then(probes, test.workload.final_generator(test)))
+    )
+
+
+def _paced(test: Test, source: Source) -> Generator:
+    """Retries must not flood a node that is down."""
+    return gen.clients(gen.keyed("final", gen.stagger(1 / test.rate, source)))
+
+
+class LastOutcomes:
+    """Keeps the last completion of each node."""
+
+    def __init__(self) -> None:
+        self._latest: dict[str, Op] = {}
+
+    def note(self, event: Op) -> bool:
+        """Take a completion. Returns False, so that it can serve as the interpreter's `stop_when`."""
+        self._latest[str(event.node)] = event
+        return False
+
+    def describe_failures(self, seconds: float) -> str | None:
+        """Name the nodes whose last operation did not succeed; None if there are none."""
+        failing = sorted(node for node, event in self._latest.items() if event.type != "ok")
+        if not failing:
+            return None
+        last = self._latest[failing[0]]
+        return (
+            f"the final operations still failed on {', '.join(failing)} after {seconds:g} s; "
+            f"the last {last.f}: {last.error}"
+        )

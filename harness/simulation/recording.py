@@ -1,0 +1,88 @@
+"""Reads from a finished run what its scenario needs to repeat it: the times of its phases, and its faults."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from splitbrain.harness.fault_values import OBSERVED
+from splitbrain.harness.faults import PLANNED, began_ns, is_fault, is_start
+from splitbrain.harness.history import History, Op
+from splitbrain.harness.lookups import Lookup
+from splitbrain.harness.progress import Phases
+
+RecordedFault = tuple[int, str, Any]
+"""The time in nanoseconds, the function, and the value in full."""
+
+
+@dataclass(frozen=True, slots=True)
+class Course:
+    """When a run went from one phase to the next, in seconds since its first operation.
+
+    The run waits for events that a scenario does not list, so a replay takes these times from the scenario.
+    """
+
+    heal_event: int
+    """The first event of the heal that ended the faults; the number of events if the run ended before."""
+    healed: float
+    rejoined: float
+    """When the nodes that the core had to do without were started; 0 if there were none."""
+    recovered: float
+    """When the final phase began, or the run ended without one."""
+
+    @staticmethod
+    def of(phases: Phases, history: History) -> Course:
+        names = [name for name, _, _ in phases.began]
+        if "main" not in names:
+            return Course(0, 0.0, 0.0, 0.0)
+        start = phases.began[names.index("main")][2]
+        times = [round(time - start, 9) for _, _, time in phases.began]
+        calm = next(
+            (i for i, name in enumerate(names) if name not in ("setup", "main", "redraw", "heal")), len(names)
+        )
+        heals = [i for i, name in enumerate(names) if name == "heal" and i > calm]
+        # A violation may have ended the run. The replay must not begin the next phase at that very instant.
+        end = round(times[-1] + 0.001, 9)
+        rejoined = 0.0 if "core" not in names else times[heals[0]] if heals else end
+        recovered = next((times[i] for i, name in enumerate(names) if name == "final"), end)
+        if names[calm - 1] == "heal":
+            return Course(phases.began[calm - 1][1], times[calm - 1], rejoined, recovered)
+        return Course(len(history), end, rejoined, recovered)
+
+
+def recorded_faults(history: History, heal_event: int) -> tuple[list[RecordedFault], list[str]]:
+    """Return the faults before the heal, and the nodes that the core had to do without after it."""
+    faults: list[RecordedFault] = []
+    left_out: list[str] = []
+    for begun, completed in history.nemesis:
+        if not is_fault(begun.f):
+            continue
+        if begun.index < heal_event:
+            faults += _orders(begun, completed)
+        elif is_start(begun.f) and completed is not None and completed.error is None:
+            left_out = list(completed.value["nodes"])
+    return faults, left_out
+
+
+def _orders(begun: Op, completed: Op | None) -> Iterator[RecordedFault]:
+    """Yield the orders that repeat one operation of the nemesis."""
+    if not is_start(begun.f):
+        yield begun.time, begun.f, None
+    elif completed is not None and completed.error is None:
+        value = completed.value
+        if not isinstance(value, dict):
+            yield completed.time, begun.f, value
+            return
+        # The election that a fault waited for is caused again, from the time of the order on.
+        at_ns = begun.time if "deposed" in value else began_ns(begun, completed)
+        yield at_ns, begun.f, {name: item for name, item in value.items() if name not in OBSERVED}
+    elif completed is not None and isinstance(completed.value, dict):
+        for seconds, f, value in completed.value.get(PLANNED, ()):
+            yield begun.time + round(seconds * 1e9), f, value
+
+
+def recorded_lookups(history: History) -> list[Lookup]:
+    """Return the requests for the leader that the nemesis made."""
+    values = [end.value for _, end in history.nemesis if end is not None and isinstance(end.value, dict)]
+    return [Lookup(*lookup) for value in values for lookup in value.get("lookups", ())]

@@ -1,0 +1,92 @@
+"""What the schedule does about faults that missed.
+
+A fault that finds every node down waits until another fault's stop has started some (`AwaitingNodes`). A kind
+that has not taken effect by the end of the main phase gets more turns, alone, on the healed cluster
+(`with_spare_faults`; `harness.run` decides when).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from random import Random
+
+import msgspec
+
+from splitbrain.harness import generator as gen
+from splitbrain.harness.fault_kinds import kind_of
+from splitbrain.harness.faults import is_fault, is_start, kind_name
+from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
+from splitbrain.harness.generator.core import Wrapper, fill
+from splitbrain.harness.history import Op
+from splitbrain.harness.test import Package, SpareFaults
+from splitbrain.nemesis.schedule import Postponed, Timing, postponed, shortest_turn
+from splitbrain.nemesis.targets import ALL_DOWN
+
+BOOT_SECONDS = 0.5
+"""How long a fault waits after nodes were started, so that it hits a process that is at work."""
+
+SPARE_TURN_SECONDS = 4.0
+"""The length of a spare fault and the quiet after it, unless the system needs longer."""
+
+
+class AwaitingNodes(Wrapper, frozen=True):
+    """A schedule that stands still after a fault found no running node, and then orders that fault again."""
+
+    late: int = 0
+    """Nanoseconds by which the rest of the schedule is postponed."""
+    order: Operation | None = None
+    """The latest start that was ordered."""
+    missed: bool = False
+    """Whether `order` found no running node."""
+    due: int | None = None
+    """When to repeat `order`; None while no node has been started."""
+
+    def op(self, context: Context) -> Step:
+        if not self.missed:
+            step = postponed(self.source, context, self.late)
+            if not isinstance(step, tuple):
+                return step
+            operation, source = step
+            order = operation if is_start(operation.f) else self.order
+            return operation, msgspec.structs.replace(self, source=source, order=order)
+        assert self.order is not None and self.order.time is not None
+        again = (
+            PENDING if self.due is None else fill(msgspec.structs.replace(self.order, time=self.due), context)
+        )
+        if not isinstance(again, Operation):
+            return PENDING
+        assert again.time is not None
+        return again, AwaitingNodes(self.source, self.late + again.time - self.order.time, again)
+
+    def update(self, context: Context, event: Op) -> Generator:
+        updated = Wrapper.update(self, context, event)
+        assert isinstance(updated, AwaitingNodes)
+        if self.order is None or not isinstance(event.value, Mapping) or not is_fault(event.f):
+            return updated
+        if event.f == self.order.f and event.value.get(ALL_DOWN):
+            return msgspec.structs.replace(updated, missed=True)
+        if self.missed and self.due is None and _has_started_nodes(event):
+            return msgspec.structs.replace(updated, due=event.time + nanoseconds(BOOT_SECONDS))
+        return updated
+
+
+def _has_started_nodes(completed: Op) -> bool:
+    starts = not is_start(completed.f) and kind_of(kind_name(completed.f)).stop_starts != "none"
+    return bool(completed.value.get("restarted") or (starts and completed.value.get("nodes")))
+
+
+def with_spare_faults(make: Callable[[Timing, Random], Package], timing: Timing, stream: str) -> Package:
+    """Make a package that can draw its faults again. `stream` names its source of randomness."""
+    package = make(timing, Random(stream))
+    seconds = 2.25 * max(SPARE_TURN_SECONDS, shortest_turn(timing.fault_seconds))  # a lead-in and two turns
+    spare = Timing(seconds, timing.fault_seconds, targets=timing.targets, alone=timing.alone)
+
+    def draw(attempt: int, begin_ns: int) -> Generator:
+        return Postponed(gen.lift(make(spare, Random(f"{stream}/{attempt}")).generator), begin_ns)
+
+    return replace(
+        package,
+        generator=package.generator if timing.alone else AwaitingNodes(gen.lift(package.generator)),
+        spare=dict.fromkeys(package.kinds, SpareFaults(draw, seconds)),
+    )
