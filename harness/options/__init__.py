@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from typing import Any, Literal, NoReturn, TypeAlias
 
 from splitbrain.harness.arguments import command, count, positive
+from splitbrain.harness.fault_kinds import KINDS
 
 Command = Literal["test", "night", "plan", "sweep", "shrink"]
 """A place where options are given. "test" includes pytest, and "plan" is a night's TOML file."""
@@ -160,9 +161,8 @@ TABLE: Sequence[Option] = (
     ),
     Option(
         "nemesis",
-        "none, all, swarm (another mixture for each seed), or comma-separated: partition, network, clock, "
-        "disk, broken-disk, power, crash-point, kill, pause, processor, memory, descriptors, membership, "
-        "maintenance, upgrade, or module:Class; with a target: kill:leader (default: {default})",
+        f"none, all, swarm (another mixture for each seed), or comma-separated: {', '.join(KINDS)}, or "
+        "module:Class; with a target: kill:leader (default: {default})",
         field="nemesis",
         default="none",
         defaults={"sweep": "swarm", "shrink": "swarm"},

@@ -13,22 +13,18 @@ from splitbrain.harness.faults import conditions
 from splitbrain.harness.history import History
 from splitbrain.harness.protocol import Step
 from splitbrain.harness.report.logs import Log
+from splitbrain.harness.systems import etcd, proconsul
 
-_ID = re.compile(r"agent \S+ of datacenter \S+ started: server, id (\S+)")
-_ROLE = re.compile(
-    r"""entering\ ([\w-]+)\ state:\ term\ (\d+)          # proconsul
-    | \bbecame\ ([\w-]+)\ at\ term\ (\d+)              # etcd, and whatever else has its Raft""",
-    re.VERBOSE,
-)
-_VOTE = re.compile(r"votes for (\S+): term (\d+)")
-_LEADER = re.compile(r"leader is (\S+): term (\d+)")
-_MEMBER = re.compile(r"member (\S+) (joined|suspected|cleared|failed|left)\b")
+_PATTERNS = (proconsul.LOG_PATTERNS, etcd.LOG_PATTERNS)
+"""They are tried on the logs of every system, because many use etcd's Raft library."""
+_OF_TERMS = ("role", "vote", "leader")
+"""The events whose lines name a term."""
 
 
 def steps(logs: Iterable[Log], history: History | None) -> Sequence[Step]:
     """In the order of time. That a node was killed only the history says."""
     logs = list(logs)
-    ids = {found[1]: log.node for log in logs for line in log.lines if (found := _ID.search(line))}
+    ids = {found[1]: log.node for log in logs for line in log.lines if (found := _search("started", line))}
     told = [step for log in logs for step in _of(log, ids)]
     if told and history is not None:
         told += _ended(history)
@@ -44,23 +40,33 @@ def _ended(history: History) -> Iterator[Step]:
         dead = condition.dead
 
 
+def _search(event: str, line: str) -> re.Match[str] | None:
+    """Match the line against every system's pattern for one field of `LogPatterns`."""
+    for patterns in _PATTERNS:
+        pattern: re.Pattern[str] | None = getattr(patterns, event)
+        if pattern is not None and (found := pattern.search(line)):
+            return found
+    return None
+
+
 def _of(log: Log, ids: Mapping[str, str]) -> Iterator[Step]:
     role, term, vote, leader = "follower", 0, "", ""
     for at, line in zip(log.times, log.lines, strict=True):
         if at is None:
             continue
-        if found := _MEMBER.search(line):
+        if found := _search("member", line):
             yield Step(at, log.node, member=found[1], believes=found[2])
             continue
-        if _ID.search(line):
+        if _search("started", line):
             role, term, vote, leader = "follower", 0, "", ""
-        elif found := _ROLE.search(line) or _VOTE.search(line) or _LEADER.search(line):
-            what, of_term = (one for one in found.groups() if one is not None)
+        elif events := [(name, match) for name in _OF_TERMS if (match := _search(name, line))]:
+            event, found = events[0]
+            what, of_term = found.groups()
             if int(of_term) != term:  # votes and leaders are each term's own
                 term, vote, leader = int(of_term), "", ""
-            if found.re is _ROLE:
+            if event == "role":
                 role, vote = what, log.node if what == "candidate" else vote
-            elif found.re is _VOTE:
+            elif event == "vote":
                 vote = ids.get(what, what)
             else:
                 leader = ids.get(what, what)

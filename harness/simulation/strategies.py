@@ -19,6 +19,7 @@ from typing import Any
 
 from hypothesis import strategies as st
 
+from splitbrain.harness.fault_kinds import KILL, PARTITION, PAUSE, POWER
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.simulation.scenario import Fault, Scenario
 from splitbrain.harness.simulation.script import Invocation
@@ -52,14 +53,14 @@ def scenarios(
     )
     some = st.lists(st.sampled_from(names), min_size=1, max_size=nodes, unique=True)
     faults: list[Fault] = []
-    for kind in draw(st.lists(st.sampled_from(("partition", "kill", "pause", "power")), max_size=faults_max)):
+    for kind in draw(st.lists(st.sampled_from((PARTITION, KILL, PAUSE, POWER)), max_size=faults_max)):
         begin, end = sorted((draw(at), draw(at)))
         group = sorted(draw(some))
         value: dict[str, Any] = {"nodes": group}
-        if kind == "partition":
+        if kind.cuts:
             others = [name for name in names if name not in group]
             value = {"cut": [[a, b] for a in group for b in others] + [[b, a] for a in group for b in others]}
-        faults += [Fault(begin, f"start-{kind}", value), Fault(end, f"stop-{kind}")]
+        faults += [Fault(begin, kind.start, value), Fault(end, kind.stop)]
     return Scenario(
         workload="register",
         reads=reads,

@@ -24,6 +24,7 @@ from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.keys import legible
 from splitbrain.harness.systems.known import Known
+from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, configurations
 from splitbrain.harness.worlds import Cluster
 
@@ -100,6 +101,8 @@ KNOWN = (
         shown="lost",
     ),
 )
+
+LOG_PATTERNS = LogPatterns(role=re.compile(r"\bbecame ([\w-]+) at term (\d+)"))
 
 
 class Etcd(System):

@@ -1,0 +1,22 @@
+"""How a system's log lines tell what its nodes did, for the report's picture of the protocol."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class LogPatterns:
+    """One pattern per kind of event; None for those that the system does not log."""
+
+    role: re.Pattern[str]
+    """A server changes its role. The groups are the role and the term."""
+    started: re.Pattern[str] | None = None
+    """A server starts. The group is its id."""
+    vote: re.Pattern[str] | None = None
+    """A server votes. The groups are the candidate's id and the term."""
+    leader: re.Pattern[str] | None = None
+    """A server learns of a leader. The groups are the leader's id and the term."""
+    member: re.Pattern[str] | None = None
+    """A node changes its view of a member. The groups are the member and its status."""
