@@ -26,6 +26,7 @@ Rules
 from __future__ import annotations
 
 import itertools
+import math
 import re
 import shlex
 import tomllib
@@ -34,7 +35,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness import registry
+from splitbrain.harness import limits, registry, run_limits
 from splitbrain.harness.night.record import EntryRecord, PlanRecord
 from splitbrain.harness.options import (
     NIGHTLY,
@@ -50,6 +51,8 @@ from splitbrain.harness.options import (
     value,
 )
 from splitbrain.harness.registry import UnknownName
+from splitbrain.harness.terminal import printable
+from splitbrain.harness.text_files import NotText, read_text
 
 BUILT_IN = f"""\
 budget = "1h"
@@ -70,10 +73,20 @@ seeds = 100
 _KEYS = ("system", "world", "workload", "nemesis")
 """What a run is known by from night to night, besides its options."""
 _UNITS = {"": 1.0, "s": 1.0, "min": 60.0, "m": 60.0, "h": 3600.0}
+_DURATION = re.compile(r"(?:[\d.]+(?![\d.])\s*(?:(?:h|min|m|s)\s*)?)+")
+"""Each text matches in one way only. Otherwise a long number takes exponential time to refuse."""
+_YAML = re.compile(r"---|%YAML|- |[\w-]+:(?:\s|$)")
+_DEEP_KEY = re.compile(rf"""(?:\.[ \t]*(?:[\w-]+|"[^"\n]*"|'[^'\n]*')[ \t]*){{{limits.NESTING.default}}}""")
+_MESSAGE_LENGTH_MAX = 1000
 
 
 class PlanError(Exception):
     """The plan makes no sense: the message says where, and why."""
+
+    def __str__(self) -> str:
+        """Return one line of bounded length: the message may quote any value of the file."""
+        text = super().__str__()
+        return printable(text[:_MESSAGE_LENGTH_MAX]) + "..." * (len(text) > _MESSAGE_LENGTH_MAX)
 
 
 @dataclass(frozen=True)
@@ -96,12 +109,12 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
     """
     name = "the built-in plan" if path is None else str(path)
     try:
-        text = BUILT_IN if path is None else path.read_text()
-        content = tomllib.loads(text)
+        text = BUILT_IN if path is None else read_text(path, run_limits.PLAN_SIZE)
+        content = _parse(text, name)
     except OSError as error:
         raise PlanError(f"{name}: {error.strerror}") from error
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        raise PlanError(f"{name}: {error}") from error
+    except (NotText, limits.LimitExceeded, limits.InvalidSetting) as error:
+        raise PlanError(str(error)) from error
     try:
         budget = duration(content.pop("budget", "1h"))
         runs = content.pop("runs", [])
@@ -116,6 +129,7 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
             or not all(isinstance(one, dict) for one in runs)
         ):
             raise PlanError("the plan has no runs: add a [[runs]] table")
+        _check_combinations(runs)
         entries: dict[tuple[str, ...], EntryRecord] = {}
         for number, table in enumerate(runs, 1):
             try:
@@ -127,20 +141,62 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
             entries.update((entry.key, entry) for entry in _survey(given, seed))
         if not entries:
             raise PlanError(f"the plan has no runs: no row of the survey has {' '.join(given)}")
-    except PlanError as error:
+    except (PlanError, limits.LimitExceeded) as error:
         raise PlanError(f"{name}: {error}") from error
     return Plan(PlanRecord(path=None if path is None else str(path), text=text), budget, [*entries.values()])
 
 
+def _parse(text: str, name: str) -> dict[str, Any]:
+    """Parse the TOML of the plan `name`. Raises PlanError, LimitExceeded."""
+    if _DEEP_KEY.search(text):  # tomllib takes quadratic time in the parts of a dotted key
+        raise limits.LimitExceeded(name, limits.NESTING)
+    try:
+        content = tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        lines = (line.strip() for line in text.splitlines())
+        if _YAML.match(next((line for line in lines if line and not line.startswith("#")), "")):
+            raise PlanError(
+                f'{name}: this looks like YAML, but plans are TOML: write budget = "8h", and a [[runs]] '
+                "table for each group of runs (docs/nightly.md)"
+            ) from error
+        raise PlanError(f"{name}: {error}") from error
+    except RecursionError:
+        raise limits.LimitExceeded(name, limits.NESTING) from None
+    except ValueError:  # Python's own limit on the digits of an integer
+        raise limits.LimitExceeded(name, limits.NUMBER) from None
+    _check_values(content, name, depth=1)
+    return content
+
+
+def _check_values(item: object, name: str, depth: int) -> None:
+    """Raise LimitExceeded if a parsed value is nested too deeply or holds too long a number."""
+    if isinstance(item, dict | list):
+        if depth > limits.NESTING.default:
+            raise limits.LimitExceeded(name, limits.NESTING)
+        for inner in item.values() if isinstance(item, dict) else item:
+            _check_values(inner, name, depth + 1)
+    elif isinstance(item, int) and item and math.log10(abs(item)) > limits.NUMBER.default:
+        raise limits.LimitExceeded(name, limits.NUMBER)
+
+
+def _check_combinations(runs: list[dict[str, Any]]) -> None:
+    """Raise LimitExceeded if the tables have too many combinations, without expanding them."""
+    total = 0
+    for number, table in enumerate(runs, 1):
+        lists = (item for key, item in table.items() if isinstance(item, list) and key != "setting")
+        total += math.prod(map(len, lists))
+        run_limits.PLAN_COMBINATIONS.check(total, f"[[runs]] number {number}")
+
+
 def duration(text: object) -> float:
     """Seconds, of "8h", "1h30min", "45 min", or a number of them. Raises PlanError."""
-    parts = re.findall(r"([\d.]+)\s*([a-z]*)\s*", str(text))
-    if parts and re.fullmatch(r"(?:[\d.]+\s*(?:h|min|m|s|)\s*)+", str(text)):
+    if _DURATION.fullmatch(str(text)):
+        parts = re.findall(r"([\d.]+)\s*([a-z]*)\s*", str(text))
         try:
             seconds = sum(float(number) * _UNITS[unit] for number, unit in parts)
         except ValueError:
             seconds = 0.0
-        if seconds > 0:
+        if 0 < seconds < math.inf:
             return seconds
     raise PlanError(f'budget: must be a time like "8h" or "90min", not {text!r}')
 

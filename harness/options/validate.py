@@ -5,7 +5,8 @@ from __future__ import annotations
 import shlex
 import shutil
 
-from splitbrain.harness.options import IN_MEMORY, TABLE, Options, WrongOption, resolve, value
+from splitbrain.harness import limits, run_limits
+from splitbrain.harness.options import IN_MEMORY, TABLE, Options, WrongOption, default_nodes, resolve, value
 
 
 def check(options: Options) -> None:
@@ -13,6 +14,7 @@ def check(options: Options) -> None:
     from splitbrain.harness import registry
     from splitbrain.harness.worlds import SetupError
 
+    _check_limits(options)
     _check_faults(options)
     try:
         _check_world(options)
@@ -46,6 +48,17 @@ def unused_interval(options: Options) -> str | None:
     if value(options, "interval") is not None and _nemeses(options) == {"none"}:
         return "--interval: it has no effect without a --nemesis"
     return None
+
+
+def _check_limits(options: Options) -> None:
+    """Reject too many nodes or clients, before anything is allocated for each of them."""
+    nodes, datacenters, clients = (value(options, name) for name in ("nodes", "datacenters", "concurrency"))
+    given = [f"--nodes={nodes}"] * (nodes is not None) + [f"--datacenters={datacenters}"] * (datacenters > 1)
+    try:
+        run_limits.NODES.check((nodes or default_nodes(datacenters)) * datacenters, " ".join(given))
+        run_limits.CLIENTS.check(clients, f"--concurrency={clients}")
+    except (limits.LimitExceeded, limits.InvalidSetting) as error:
+        raise WrongOption(str(error)) from error
 
 
 def _nemeses(options: Options) -> set[str]:

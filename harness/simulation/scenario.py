@@ -10,6 +10,7 @@ The file is JSON. Times are seconds since the first operation, with nanoseconds 
 from __future__ import annotations
 
 import asyncio
+import math
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -20,13 +21,13 @@ from typing import Annotated, Any
 
 import msgspec
 
-from splitbrain.harness import fault_values, registry
+from splitbrain.harness import fault_values, limits, registry, run_limits
 from splitbrain.harness.assembly import besides, checkers_here, record_of, test_of
 from splitbrain.harness.assembly import workload as workload_of
 from splitbrain.harness.fault_kinds import KILL
 from splitbrain.harness.faults import kind_name
 from splitbrain.harness.generator import Operation, nanoseconds
-from splitbrain.harness.history import History
+from splitbrain.harness.history import History, json_text
 from splitbrain.harness.history.op import decode_lines
 from splitbrain.harness.judge import judge, unanswered
 from splitbrain.harness.lookups import Lookup
@@ -38,6 +39,7 @@ from splitbrain.harness.spec import BaseSpec, Spec, node_names
 from splitbrain.harness.store import KEPT, Results, TestRecord
 from splitbrain.harness.symptoms import symptoms
 from splitbrain.harness.test import Script, Test
+from splitbrain.harness.text_files import NotText, read_text
 from splitbrain.harness.verdict import Evidence
 from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.sim import Sim
@@ -176,16 +178,48 @@ _PLACE = re.compile(r"(\S+)>(\S+) (?:datagram|stream)|(\S+) sync")
 def read(path: Path) -> Scenario:
     """The scenario in a file. Raises BrokenScenario; OSError if there is no such file."""
     try:
-        scenario = msgspec.json.decode(path.read_bytes(), type=Scenario)
-    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+        data = read_text(path, run_limits.SCENARIO_SIZE).encode()
+        json_text.check_limits(path, data)
+        _check_version(path, data)
+        scenario = msgspec.json.decode(data, type=Scenario)
+        _check_limits(path, scenario)
+    except (NotText, limits.LimitExceeded, limits.InvalidSetting) as error:
+        raise BrokenScenario(str(error)) from error
+    except msgspec.MsgspecError as error:
         raise BrokenScenario(f"{path}: {error}") from error
-    if not 1 <= scenario.version <= VERSION:
-        raise BrokenScenario(
-            f"{path}: version {scenario.version}; this program knows versions 1 to {VERSION}"
-        )
     for wrong in _wrong(scenario):
         raise BrokenScenario(f"{path}: {wrong}")
     return scenario
+
+
+class _Header(msgspec.Struct):
+    """The part of a scenario that every version has."""
+
+    version: int = VERSION
+
+
+def _check_version(path: Path, data: bytes) -> None:
+    """Raise BrokenScenario for an unknown version, whatever other fields the file has."""
+    version = msgspec.json.decode(data, type=_Header).version
+    if not 1 <= version <= VERSION:
+        remedy = ": use the newer version of splitbrain that wrote it" if version > VERSION else ""
+        raise BrokenScenario(f"{path}: version {version}; this program knows versions 1 to {VERSION}{remedy}")
+
+
+def _check_limits(path: Path, scenario: Scenario) -> None:
+    """Raise LimitExceeded for too many nodes or clients, or too late a time."""
+    run_limits.NODES.check(scenario.nodes, f"{path}: nodes")
+    run_limits.CLIENTS.check(scenario.concurrency, f"{path}: concurrency")
+    seconds = {
+        name: abs(getattr(scenario, name))
+        for name in ("time_limit", "operation_timeout", "recovered", "healed", "rejoined")
+    }
+    for name in ("operations", "faults", "lookups"):
+        seconds[name] = max((one.at for one in getattr(scenario, name)), default=0)
+    seconds["departures"] = max((one.delay_ms for one in scenario.departures), default=0) / 1000
+    seconds["wan_latency"] = abs(scenario.wan_latency) / 1000
+    for name, time in seconds.items():
+        run_limits.SCENARIO_TIME.check(math.ceil(time), f"{path}: {name}")
 
 
 def _wrong(scenario: Scenario) -> Iterator[str]:
