@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.arguments import count
 from splitbrain.harness.options import SIMULATED_WORLD, WrongOption, add_options, changed, validate, value
+from splitbrain.harness.terminal import printable
 
 if TYPE_CHECKING:
     from splitbrain.harness.simulation.scenario import Scenario
@@ -111,11 +112,16 @@ def _plan(options: argparse.Namespace) -> Plan:
 
 
 def _say(line: str) -> None:
-    sys.stdout.write(line + "\n")
+    sys.stdout.write(printable(line) + "\n")
+
+
+def _say_lines(text: str) -> None:
+    for line in text.split("\n"):
+        _say(line)
 
 
 def _complain(line: str, code: int) -> int:
-    sys.stderr.write(line + "\n")
+    sys.stderr.write(printable(line) + "\n")
     return code
 
 
@@ -150,7 +156,7 @@ def _sweep(options: argparse.Namespace) -> int:
         )
     if options.failures.exists() and not options.failures.is_dir():
         return _complain(f"splitbrain sweep: --failures={options.failures}: is no folder", USAGE_ERROR)
-    console = Console(highlight=False)
+    console = Console(highlight=False, markup=False, emoji=False)
     told = 0.0
     tally, interrupted = Tally(), False
     with Live("", console=console, transient=True, refresh_per_second=4) as live:
@@ -158,9 +164,8 @@ def _sweep(options: argparse.Namespace) -> int:
         def on_seed(seed: Seed, tally: Tally) -> None:
             nonlocal told
             if seed.failure is not None:
-                console.print(
-                    f"{seed.workload}, seed {seed.seed}: {seed.failure}: {seed.summary}", soft_wrap=True
-                )
+                found = f"{seed.workload}, seed {seed.seed}: {seed.failure}: {seed.summary}"
+                console.print(printable(found), soft_wrap=True)
             live.update(tally.line())
             if not console.is_terminal and time.monotonic() - told > 10:
                 told = time.monotonic()
@@ -207,7 +212,7 @@ def _replay(options: argparse.Namespace) -> int:
         scenario = read(options.scenario)
         world = options.world or scenario.world
         scenario.test(world)  # so that what cannot be run is told before anything else
-        _say(words.script(scenario))
+        _say_lines(words.script(scenario))
         directory, results, notes = replay(scenario, world, options.store)
     except BrokenScenario as error:
         return _complain(f"splitbrain replay: {error}", BROKEN_INPUT)
@@ -226,9 +231,9 @@ def _replay(options: argparse.Namespace) -> int:
 
 
 def _shrink(options: argparse.Namespace) -> int:
-    from splitbrain.harness.assembly import workload
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.simulation import words
+    from splitbrain.harness.simulation.names import file_stem
     from splitbrain.harness.simulation.scenario import BrokenScenario, read, simulate, simulate_seed, write
     from splitbrain.harness.simulation.shrink import NotFailing, shrink
     from splitbrain.nemesis import NemesisError
@@ -244,7 +249,9 @@ def _shrink(options: argparse.Namespace) -> int:
         sys.stderr.flush()
 
     def on_exhausted(runs: int) -> None:
-        sys.stderr.write(f"\nstopped after {runs} runs (--runs); to go on: splitbrain shrink {out}")
+        sys.stderr.write(
+            f"\nstopped after {runs} runs (--runs); to go on: splitbrain shrink {printable(str(out))}"
+        )
 
     path, record, interrupted = Path(options.scenario), None, False
     try:
@@ -253,7 +260,7 @@ def _shrink(options: argparse.Namespace) -> int:
             if len(plan.workloads) != 1:
                 return _complain("splitbrain shrink: a seed needs one --workload", USAGE_ERROR)
             record = plan.record(plan.workloads[0], int(options.scenario))
-            path = Path(f"{workload(plan.workloads[0]).name}-{options.scenario}.json")
+            path = Path(f"{file_stem(plan.workloads[0])}-{options.scenario}.json")
         elif given := [*options.given, *changed(options, "shrink")]:
             raise WrongOption(f"{given[0]}: it applies only to a seed; to change a scenario, edit {path}")
         else:
@@ -288,9 +295,9 @@ def _shrink(options: argparse.Namespace) -> int:
     except OSError as error:  # what was found must not be lost: it is in the test, too
         kept = f"the scenario could not be written: {error}"
     if small.world == "sim":
-        _say(f"{words.script(small, None if interrupted else simulate(small))}\n\n{words.test(small)}")
+        _say_lines(f"{words.script(small, None if interrupted else simulate(small))}\n\n{words.test(small)}")
     else:
-        _say(words.script(small))
+        _say_lines(words.script(small))
     _say(kept)
     _say(f"for its report: {shlex.join(['splitbrain', 'replay', str(out)])}")
     if interrupted:

@@ -23,7 +23,6 @@ import msgspec
 
 from splitbrain.harness import fault_values, limits, registry, run_limits
 from splitbrain.harness.assembly import besides, checkers_here, record_of, test_of
-from splitbrain.harness.assembly import workload as workload_of
 from splitbrain.harness.fault_kinds import KILL
 from splitbrain.harness.faults import kind_name
 from splitbrain.harness.generator import Operation, nanoseconds
@@ -33,6 +32,7 @@ from splitbrain.harness.judge import judge, unanswered
 from splitbrain.harness.lookups import Lookup
 from splitbrain.harness.progress import Phases
 from splitbrain.harness.run import run_in
+from splitbrain.harness.simulation.names import file_stem
 from splitbrain.harness.simulation.recording import Course, recorded_faults, recorded_lookups
 from splitbrain.harness.simulation.script import Invocation, Scripted
 from splitbrain.harness.spec import BaseSpec, Spec, node_names
@@ -135,7 +135,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         )
         return msgspec.structs.replace(
             record_of(spec),
-            name=f"{workload_of(self.workload).name}-scenario",
+            name=f"{file_stem(self.workload)}-scenario",
             **({} if world == "sim" else besides(registry.world(world), self.nemesis)),
         )
 

@@ -32,6 +32,7 @@ from splitbrain.harness.assembly import record_of
 from splitbrain.harness.assembly import workload as workload_of
 from splitbrain.harness.faults import hits, is_start
 from splitbrain.harness.options import SIMULATED_WORLD, Options, options_for, resolve
+from splitbrain.harness.simulation.names import file_stem
 from splitbrain.harness.simulation.scenario import Scenario, Simulated, simulate_seed, write
 from splitbrain.harness.spec import BaseSpec, Spec, node_names
 from splitbrain.harness.store import KEPT, Outcome, TestRecord
@@ -159,7 +160,9 @@ class Tally:
         for shown, seeds in [*sorted(self.failures.items()), *sorted(self.allowed.items())]:
             first = seeds[0]
             yield f"{shown}: {len(seeds)} of {self.seeds}, first of {first.workload}, seed {first.seed}"
-            yield f"    {first.summary}"
+            is_traceback = shown.startswith("simulator:")
+            for line in first.summary.splitlines() if is_traceback else [first.summary]:
+                yield f"    {line}"
         if self.lost:
             yield f"{len(self.lost)} scenarios could not be written, first {self.lost[0]}"
 
@@ -244,7 +247,7 @@ def sweep(
         for done in _results(plan, work, jobs or capacity.cores(), on):
             tally.add(done)
             if done.scenario is not None and failures is not None:
-                _keep(done.scenario, failures / f"{workload_of(done.workload).name}-{done.seed}.json", tally)
+                _keep(done.scenario, failures / f"{file_stem(done.workload)}-{done.seed}.json", tally)
             on_seed(done, tally)
             if pressed.is_set():
                 raise KeyboardInterrupt

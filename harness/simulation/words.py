@@ -11,6 +11,7 @@ import msgspec
 from splitbrain.harness.simulation.scenario import Fault, Scenario, Simulated
 from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.spec import node_names
+from splitbrain.harness.terminal import printable
 
 
 def script(scenario: Scenario, played: Simulated | None = None) -> str:
@@ -40,7 +41,7 @@ def script(scenario: Scenario, played: Simulated | None = None) -> str:
         for verdict in played.results.verdicts:
             if verdict.valid in ("invalid", "allowed"):
                 lines += [f"{'':12}     {evidence.summary}" for evidence in verdict.evidence[:1]]
-    return "\n".join(lines)
+    return "\n".join(map(printable, lines))
 
 
 def _operation(scenario: Scenario, one: Invocation) -> str:
@@ -79,7 +80,7 @@ def _value(value: Any) -> str:
 
 def test(scenario: Scenario) -> str:
     """A pytest test that fails as long as the bug is there."""
-    name = re.sub(r"\W+", "_", f"{scenario.workload} {scenario.failure or 'holds'}").strip("_").lower()
+    name = _identifier(f"{scenario.workload} {scenario.failure or 'holds'}")
     fields = []
     defaults = Scenario(workload="", time_limit=0.0)
     for name_of_field, value in msgspec.to_builtins(scenario).items():
@@ -95,10 +96,16 @@ def test(scenario: Scenario) -> str:
         "from splitbrain.harness.simulation.scenario import Departed, Fault, Scenario, simulate\n"
         "from splitbrain.harness.simulation.script import Invocation\n\n\n"
         f"def test_{name}() -> None:\n"
-        f"    # {scenario.failure or 'no failure'}\n"
+        f"    # {printable(scenario.failure or 'no failure')}\n"
         f"    scenario = Scenario(\n{body}\n    )\n"
         "    assert simulate(scenario).failure is None\n"
     )
+
+
+def _identifier(text: str) -> str:
+    """Return the text as the end of a Python name. Some word characters, such as "²", are not allowed."""
+    allowed = "".join(one if f"_{one}".isidentifier() else " " for one in text.lower())
+    return re.sub(r"\W+", "_", allowed).strip("_")
 
 
 _TYPES = {"operations": "Invocation", "faults": "Fault", "departures": "Departed", "lookups": "Lookup"}
