@@ -8,24 +8,28 @@ Rules
 3. Who asks often does not slow down the runs: making the page takes at most `SHARE` of a core.
 4. It is for this machine alone: it listens on the loopback interface, and answers nobody who came by another
    name, as a page from elsewhere would that had its own name point here.
+5. Only pages and the nodes' logs are served: other files, such as a node's configuration, hold secrets that
+   the pages hide. A symbolic link is followed only within the store.
 """
 
 from __future__ import annotations
 
 import hashlib
+import os
 import threading
 import time
 from functools import partial
 from http import HTTPStatus
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from typing import Any
 from urllib.parse import unquote, urlsplit
 
 from splitbrain.harness import report
 from splitbrain.harness.index import nights
 from splitbrain.harness.index.page import REPORT, page
 from splitbrain.harness.index.view import view
-from splitbrain.harness.report.folder import load
+from splitbrain.harness.report.folder import is_inside, load
 from splitbrain.harness.store import StoreError
 
 HOST = "127.0.0.1"
@@ -57,7 +61,7 @@ class Pages:
 
 
 class _Handler(SimpleHTTPRequestHandler):
-    """Files of the store, and the pages that are not there yet."""
+    """Pages and logs of the store, and the pages that are not there yet."""
 
     protocol_version = "HTTP/1.1"
 
@@ -71,14 +75,47 @@ class _Handler(SimpleHTTPRequestHandler):
         path = unquote(urlsplit(self.path).path)
         if path in ("/", f"/{nights.PAGE}"):
             self._store()
-        elif (run := self._unfinished(path)) is not None:
-            self._send(report.page(load(run)).encode())
+        elif (file := self._file()) is None:
+            self._refuse()
+        elif self._is_unfinished_report(file):
+            self._send(report.page(load(file.parent)).encode())
         else:
             super().do_GET()
 
     def do_HEAD(self) -> None:
-        if self._from_here():
-            super().do_HEAD()
+        self.do_GET()
+
+    def copyfile(self, source: Any, outputfile: Any) -> None:
+        if self.command != "HEAD":
+            super().copyfile(source, outputfile)
+
+    def list_directory(self, path: object) -> None:
+        self._refuse()
+
+    def guess_type(self, path: str | os.PathLike[str]) -> str:
+        kind = "html" if Path(path).suffix == ".html" else "plain"
+        return f"text/{kind}; charset=utf-8"
+
+    def end_headers(self) -> None:
+        self.send_header("X-Content-Type-Options", "nosniff")  # a log may look like HTML
+        super().end_headers()
+
+    def _refuse(self) -> None:
+        self.send_error(HTTPStatus.NOT_FOUND, "Only the store's pages and logs are served")
+
+    def _file(self) -> Path | None:
+        """Return the requested page or log, which may not exist; None for any other request (rule 5)."""
+        try:
+            asked = Path(self.translate_path(self.path))
+            if asked.is_dir():
+                if not (asked / nights.PAGE).is_file():
+                    return None
+                asked /= nights.PAGE
+            file = Path(os.path.realpath(asked))
+        except (OSError, ValueError):  # too long a name, or a null byte
+            return None
+        is_public = file.name in (REPORT, nights.PAGE) or file.match("nodes/*/log")
+        return file if is_public and is_inside(file, self._pages.root) else None
 
     def _from_here(self) -> bool:
         """Rule 4."""
@@ -99,11 +136,11 @@ class _Handler(SimpleHTTPRequestHandler):
             return
         self._send(text, tag)
 
-    def _unfinished(self, path: str) -> Path | None:
-        """The folder of the run whose report is asked for, if that has not been written."""
-        asked = Path(self.translate_path(path))
-        there = (asked.parent / "test.json").is_file() and not asked.exists()
-        return asked.parent if asked.name == REPORT and there else None
+    def _is_unfinished_report(self, file: Path) -> bool:
+        """Return whether the file is an unwritten report that can be made from files of the store."""
+        if file.name != REPORT or file.exists() or not (file.parent / "test.json").is_file():
+            return False
+        return all(is_inside(part, self._pages.root) for part in file.parent.iterdir())
 
     def _send(self, text: bytes, tag: str | None = None) -> None:
         self.send_response(HTTPStatus.OK)
@@ -113,7 +150,8 @@ class _Handler(SimpleHTTPRequestHandler):
         if tag is not None:
             self.send_header("ETag", tag)
         self.end_headers()
-        self.wfile.write(text)
+        if self.command != "HEAD":
+            self.wfile.write(text)
 
     def log_message(self, format: str, *arguments: object) -> None:  # noqa: A002 (the name of the base class)
         """Nobody reads it."""

@@ -6,6 +6,7 @@ piece is there or None, and `Run.warnings` says what is not and why. Only the fo
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
@@ -90,10 +91,15 @@ def load(directory: Path) -> Run:
     )
     history = _history(directory / "history.jsonl", warnings)
     order = {node: place for place, node in enumerate(test.nodes)} if test is not None else {}
-    logs = sorted(
-        ((path.parent.name, path) for path in directory.glob("nodes/*/log")),
-        key=lambda item: (order.get(item[0], len(order)), _natural(item[0])),
-    )
+    logs = []
+    for path in directory.glob("nodes/*/log"):
+        if is_inside(path, directory):
+            logs.append((path.parent.name, path))
+        else:
+            warnings.append(
+                f"{path.relative_to(directory)} is not shown: it links to a file outside the run."
+            )
+    logs.sort(key=lambda item: (order.get(item[0], len(order)), _natural(item[0])))
     return Run(directory, test, history, results, _steps(directory, warnings), tuple(logs), warnings)
 
 
@@ -101,18 +107,24 @@ def texts(run: Run) -> Sequence[tuple[str, str]]:
     """What somebody else needs to understand the system as it was tested, by name: the sources, and the
     configuration of the first node, where that is on this machine."""
     sources = [run.directory / name for name in (ADAPTER, WORKLOAD)]
-    home = run.directory / "nodes" / (run.nodes[0] if run.nodes else "")
-    configuration = [path for path in sorted(home.glob("*")) if path.name != "log" and path.suffix in _TEXTS]
+    # The name comes from a file, so it is compared with the directories that exist and never used as a path.
+    homes = [home for home in run.directory.glob("nodes/*") if (home.name,) == run.nodes[:1]]
+    configuration = sorted(path for home in homes for path in home.glob("*") if path.suffix in _TEXTS)
     found = []
     for path in [*sources, *configuration]:
         try:
-            if path.is_file() and path.stat().st_size <= _TEXT_MAX:
+            if is_inside(path, run.directory) and path.is_file() and path.stat().st_size <= _TEXT_MAX:
                 text = path.read_text(encoding="utf-8")
                 shown = text if path in sources else redaction.configuration(text)
                 found.append((path.relative_to(run.directory).as_posix(), shown))
         except (OSError, UnicodeDecodeError):
             continue
     return found
+
+
+def is_inside(path: Path, directory: Path) -> bool:
+    """Return whether the path is in the directory, after following all symbolic links."""
+    return Path(os.path.realpath(path)).is_relative_to(os.path.realpath(directory))
 
 
 def _record(path: Path, kind: type[_Record], without: str, warnings: list[str]) -> _Record | None:
