@@ -28,6 +28,7 @@ from splitbrain.harness.simulation.sweep import Plan, parse_seeds
 from splitbrain.harness.store import KEPT, TestRecord
 
 UNKNOWN_SHARE_MAX = 0.02
+WAN_LATENCY_MS = 20.0
 
 
 def draw_run(seed: int) -> TestRecord:
@@ -43,6 +44,7 @@ def draw_run(seed: int) -> TestRecord:
             nodes=(servers + random.choice((0, 0, 1, 2))) * datacenters,
             servers=servers,
             datacenters=datacenters,
+            wan_latency=WAN_LATENCY_MS if datacenters > 1 else 0.0,
             rate=20.0,
         )
         record = plan.record(workload, seed)
@@ -71,7 +73,7 @@ def measure(seed: int) -> tuple[str, bool, str]:
         f"--seeds={seed} --workload={record.workload} --nemesis={record.nemesis} --rate={record.rate:g} "
         f"--nodes={len(record.nodes) // record.datacenters} --servers={record.servers} "
         f"--datacenters={record.datacenters}"
-    )
+    ) + (f" --wan-latency={record.wan_latency:g}" if record.wan_latency else "")
     return seeded.results.outcome, repeats, f"{options}: {seeded.results.summary}"
 
 

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import islice
 from typing import Any, Protocol
 
 import msgspec
@@ -22,7 +23,7 @@ import msgspec
 from splitbrain.checkers import Checker
 from splitbrain.checkers._values import hashable
 from splitbrain.harness.fault_kinds import KINDS, kind_of
-from splitbrain.harness.faults import Fault, faults, hits
+from splitbrain.harness.faults import Fault, election_kills, faults, hits
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -101,7 +102,8 @@ class Exempted:
         found = self.judge.check(history)
         if not _is_violation(found) or (fault := self._first_exempting(history, self.exemptions)) is None:
             return found
-        if invented := [one for one in found.evidence if one.details.get("kind") in _INVENTED]:
+        invented = [one for one in found.evidence if str(one.details.get("kind")).lower() in _INVENTED]
+        if invented := invented or list(islice(_reads_of_unwritten_values(history), 1)):
             return msgspec.structs.replace(found, summary=invented[0].summary, evidence=invented)
         # Both tests are needed. A prefix alone can mistake a lagging read for a loss, and evidence alone can
         # rest on an order of versions that was inferred from reads after the fault.
@@ -115,7 +117,7 @@ class Exempted:
 
     def _first_exempting(self, history: History, exemptions: Sequence[Exemption]) -> Fault | None:
         """Return the first fault that meets an exemption, alone or with the faults that still last."""
-        done = faults(history)
+        done = sorted([*election_kills(history), *faults(history)], key=lambda fault: fault.begin_ns)
         for number, fault in enumerate(done):
             lasting = [one for one in done[:number] if one.end_ns > fault.begin_ns]
             for exemption in exemptions:
@@ -160,16 +162,38 @@ class AcknowledgedOnly:
         return _allow(found, "Only writes that were never acknowledged are affected.")
 
 
+def _reads_of_unwritten_values(history: History) -> Iterator[Evidence]:
+    """Yield the reads of a register that return a value which no client has tried to write to it."""
+    invocations = [invoke for invoke, _ in history.pairs()]
+    if not {invoke.f for invoke in invocations} <= {"read", "write", "cas"}:
+        return
+    written = {
+        (one.key, hashable(one.value[1] if one.f == "cas" else one.value))
+        for one in invocations
+        if one.f != "read"
+    }
+    for invoke, done in history.pairs():
+        is_value = invoke.f == "read" and done is not None and done.type == "ok" and done.value is not None
+        if is_value and done is not None and (invoke.key, hashable(done.value)) not in written:
+            yield Evidence(
+                summary=f"Process {invoke.process} read {done.value!r}, which no client wrote.",
+                operations=[invoke.index, done.index],
+                key=invoke.key,
+                details={"kind": "unexpected"},
+            )
+
+
 def _hide_unacknowledged(history: History) -> History:
     """Return the history with reads that show no write of unknown outcome. Events keep their indices."""
-    unknown = {
-        (invoke.key, hashable(invoke.value[1] if invoke.f == "cas" else invoke.value))
-        for invoke, completion in history.pairs()
-        if invoke.f in ("add", "write", "cas") and (completion is None or completion.type == "info")
-    }
+    begun: dict[tuple[Any, Any], int] = {}
+    for invoke, completion in history.pairs():
+        if invoke.f in ("add", "write", "cas") and (completion is None or completion.type == "info"):
+            written = invoke.value[1] if invoke.f == "cas" else invoke.value
+            begun.setdefault((invoke.key, hashable(written)), invoke.index)
 
     def is_unknown(op: Op, value: Any) -> bool:
-        return value is not None and (op.key, hashable(value)) in unknown
+        # A read that ended before the write began stays, and is a violation.
+        return value is not None and begun.get((op.key, hashable(value)), op.index) < op.index
 
     def hide(op: Op) -> Op:
         if op.f != "read" or op.type != "ok":

@@ -20,7 +20,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from splitbrain.harness.fault_kinds import KINDS, FaultKind, kind_of
+from splitbrain.harness.fault_kinds import KILL, KINDS, FaultKind, kind_of
 from splitbrain.harness.history import COMPARE, History, Op
 
 Link = tuple[str, str]
@@ -31,8 +31,8 @@ TOLD_LATER = ("fell", "lacked", "done", "refused")
 completed or refused an operator's action."""
 
 PLANNED = "planned"
-"""The field that lists, as [seconds since its invocation, f, value], what an operation was doing when a
-violation ended the run."""
+"""The field that lists, as [seconds since its invocation, f, value], what an operation was doing when it
+failed, or when a violation ended the run."""
 
 LEADER_TARGETS = ("leader", "next-leader", "succession", "successor")
 """The targets of faults that are meant to cause a failover."""
@@ -247,6 +247,16 @@ def faults(history: History) -> list[Fault]:
         else:
             leaders += _leaders(completed.value)
     return [replace(one, leaders=_changes(leaders, one)) for one in found]
+
+
+def election_kills(history: History) -> Iterator[Fault]:
+    """Yield a kill for each leader that was restarted to cause the election that another fault waited for."""
+    for begun, completed in history.nemesis:
+        value = completed.value if completed is not None and isinstance(completed.value, dict) else {}
+        deposed = value.get("deposed")
+        leader = deposed.get("leader") if isinstance(deposed, dict) else None
+        if completed is not None and isinstance(leader, str) and leader in (_names(value, "restarted") or ()):
+            yield Fault(KILL.name, begun.time, completed.time, {"nodes": [leader]})
 
 
 def effective_faults(history: History) -> list[Fault]:

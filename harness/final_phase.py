@@ -7,6 +7,7 @@ from collections.abc import Set
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Generator, Source
 from splitbrain.harness.history import Op
+from splitbrain.harness.systems import RejectsProbes
 from splitbrain.harness.test import Test
 
 
@@ -31,7 +32,11 @@ def final_operations_of_others(test: Test, running: Set[str]) -> Generator:
     The recovery has not waited for these nodes, so each is probed until it answers.
     """
     threads = {test.nodes.index(node) for node in nodes_without_clients(test) if node in running}
-    probes = gen.each_thread(gen.until_ok(gen.repeat(test.workload.probe())))
+    probe = test.workload.probe()
+    # A node that may refuse every probe is asked once.
+    probes = gen.each_thread(
+        probe if isinstance(test.system, RejectsProbes) else gen.until_ok(gen.repeat(probe))
+    )
     return _paced(
         test, gen.on_threads(threads.__contains__, gen.then(probes, test.workload.final_generator(test)))
     )

@@ -14,6 +14,7 @@ from splitbrain.harness.faults import PLANNED, effective_faults, faults, is_faul
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.instants import VirtualTime
+from splitbrain.harness.interpreter import FailedFault
 from splitbrain.harness.leaders import Leaders
 from splitbrain.harness.lookups import Lookup
 from splitbrain.harness.test import Environment, Package
@@ -71,10 +72,16 @@ class Injector:
         self._environment.started.clear()
         if not is_start(f) and kind_of(kind_name(f)).stop_starts != "none":
             started -= {*value.get("nodes", ())}
+        acted = asyncio.get_running_loop().time()
+        try:
+            unverified = await self._audit.verify(f, value)
+        except InjectionError as error:
+            self._environment.plans[:] = [(self._began if "deposed" in value else acted, f, value)]
+            raise FailedFault(str(error), self._progress()) from error
         observed = {
             "restarted": [node for node in cluster.nodes if node in started and cluster.running(node)],
             "lookups": self._environment.lookups.take(),
-            "unverified": await self._audit.verify(f, value),
+            "unverified": unverified,
         }
         return {name: found for name, found in observed.items() if found}
 
@@ -86,8 +93,12 @@ class Injector:
         """Return the operation under way, if there is one, with what it has done so far as the value."""
         if len(self._events) % 2 == 0:
             return None
+        return Operation(self._events[-1].f, self._progress())
+
+    def _progress(self) -> dict[str, Any]:
+        """Return what a scenario needs to repeat the operation under way."""
         plans = [[round(at - self._began, 9), f, value] for at, f, value in self._environment.plans]
-        return Operation(self._events[-1].f, {PLANNED: plans, "lookups": self._environment.lookups.take()})
+        return {PLANNED: plans, "lookups": self._environment.lookups.take()}
 
     def repeat(self, lookups: Sequence[Lookup]) -> None:
         """Begin to send a script's requests for the leader. They matter only in virtual time."""

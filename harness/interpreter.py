@@ -69,6 +69,14 @@ _End = tuple[OpType, Any, str | None]
 """How an operation ended: type, value and error of its completion."""
 
 
+class FailedFault(InjectionError):
+    """A fault that was begun and then failed. `value` is recorded as the value of its completion."""
+
+    def __init__(self, message: str, value: Any) -> None:
+        super().__init__(message)
+        self.value = value
+
+
 class Client(Protocol):
     """One thread's connection to one node, for one workload."""
 
@@ -468,14 +476,16 @@ class Interpreter:
             return None, f"no client: bug: {type(bug).__name__}: {bug}"
 
     async def _inject(self, operation: Operation) -> _End:
+        value = operation.value
         try:
             return "info", await self._nemesis(operation), None
         except InjectionError as failure:
+            value = failure.value if isinstance(failure, FailedFault) else value
             error = f"{operation.f}: {failure}"
         except Exception as bug:  # a fault that did not happen must end the run, whatever the reason
             error = f"nemesis, {operation.f}: {raised(bug)}"
         self._on_injection_failure(error)
-        return "info", operation.value, error
+        return "info", value, error
 
     def _discard(self, thread: int, client: Client) -> None:
         """Close the thread's client without waiting for it."""

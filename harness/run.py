@@ -466,7 +466,11 @@ class _Run:
         script = test.script
         earliest = 0 if script is None else script.rejoined_ns if self.left_out else script.recovered_ns
 
+        answered: dict[str | None, int] = {}
+        """When an operation on each node last ended, with whatever outcome."""
+
         def recovered(event: Op) -> bool:
+            answered[event.node] = event.time
             if event.type == "ok" and event.node is not None:
                 silent.discard(event.node)
             if silent or not settling.done():
@@ -508,6 +512,13 @@ class _Run:
             await probe()  # the script has ended, and what it leaves open is to be found out
         if left is None or self._given_up():
             return None
+        promised = healed + gen.nanoseconds(test.system.recovery_bound(test.options))
+        unasked = any(answered.get(node, 0) < promised for node in silent)
+        if unasked and script is None and not self.interrupted and recorder.now() >= deadline:
+            # The workload may have spent all its operations on other nodes, which is no fault of this one.
+            expired, deadline = deadline, recorder.now() + gen.nanoseconds(test.operation_timeout)
+            await probe()
+            deadline = expired
         if not settling.done():  # clients had no more to do
             await asyncio.wait([settling], timeout=max(0.0, (deadline - recorder.now()) / 1e9))
         if not self.interrupted and recorder.now() >= deadline:

@@ -274,6 +274,11 @@ class Test:
     def nodes(self) -> tuple[str, ...]:
         return self.options.nodes
 
+    @property
+    def final_threads(self) -> int:
+        """How many threads do the final operations: at least one for each node."""
+        return max(self.concurrency, len(self.nodes))
+
     async def kv(self, cluster: Cluster, node: str, *methods: str) -> Any:
         """Open one of the system's clients, which has these methods. SetupError if it lacks one."""
         client = await self.system.kv(cluster, self.options, node)

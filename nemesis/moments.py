@@ -135,8 +135,11 @@ class AtMoment:
         given = operation.value if isinstance(operation.value, Mapping) else {}
         if "deposed" in given:
             await _repeat_election(environment, given)
-        is_recorded = "moment" in given or "nodes" in given
-        if not is_start(operation.f) or operation.f in self._exempt or is_recorded:
+        if "moment" in given:
+            repeated = await self._nemesis.invoke(environment, operation)
+            kept = ("moment", "missed", "deposed", *(["waited"] if "deposed" in given else []))
+            return {**repeated, "waited": 0.0, **{name: given[name] for name in kept if name in given}}
+        if not is_start(operation.f) or operation.f in self._exempt or "nodes" in given:
             return await self._nemesis.invoke(environment, operation)
         loop = asyncio.get_running_loop()
         began = loop.time()

@@ -26,6 +26,7 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness import registry
+from splitbrain.harness.fault_kinds import KINDS
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import Cluster
@@ -90,6 +91,8 @@ def factory(name: str, told: bool) -> Factory:
     except registry.UnknownName as error:
         raise NemesisError(str(error)) from error
     kind = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", name.rpartition(":")[2]).lower()
+    if kind in KINDS:  # or checkers would take it for the built-in fault
+        kind = f"own-{kind}"
 
     def package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
         return Package(

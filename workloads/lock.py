@@ -53,7 +53,7 @@ class Lock(Workload):
 
     def final_generator(self, test: Test) -> Source:
         """Each client has a lock once, and uses it: faults may have let nobody come so far."""
-        own = [gen.limit(TRIES, Operations(own=f"last{thread}")) for thread in range(test.concurrency)]
+        own = [gen.limit(TRIES, Operations(own=f"last{thread}")) for thread in range(test.final_threads)]
         return gen.any_of(*(gen.on_threads(partial(eq, thread), one) for thread, one in enumerate(own)))
 
     def recovery_seconds(self, test: Test) -> float:

@@ -51,7 +51,7 @@ class Session(Workload):
         """Every client writes a key twice and reads it: faults may have let so little succeed that no session
         did what a guarantee is about, and nothing could be said of it."""
         return gen.any_of(
-            *(gen.on_threads(partial(eq, thread), _last(thread)) for thread in range(test.concurrency))
+            *(gen.on_threads(partial(eq, thread), _last(thread)) for thread in range(test.final_threads))
         )
 
     def probe(self) -> Operation:

@@ -276,6 +276,7 @@ def _spaced(scenario: Scenario, shortest: float, longest: float) -> Scenario:
 
 
 def _drop_the_rest_of_the_run(state: Shrinking) -> None:
+    state.change(healed=0.0, rejoined=0.0)
     state.change(final=False)
     state.change(left_out=[])
 

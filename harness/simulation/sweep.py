@@ -120,6 +120,8 @@ class Tally:
     """By kind."""
     allowed: dict[str, list[Seed]] = field(default_factory=dict)
     """What is no failure, and was shown, by kind."""
+    unanswered: list[Seed] = field(default_factory=list)
+    """Runs that are `unknown` and have no scenario, because no node was left to answer the final reads."""
     outcomes: Counter[Outcome] = field(default_factory=Counter)
     kept: int = 0
     """Scenarios that were written,"""
@@ -135,6 +137,8 @@ class Tally:
         if seed.shown is not None:
             kinds = self.allowed if seed.failure is None else self.failures
             kinds.setdefault(seed.shown, []).append(seed)
+        elif seed.outcome == "unknown":
+            self.unanswered.append(seed)
 
     @property
     def seconds(self) -> float:
@@ -143,7 +147,8 @@ class Tally:
     def line(self) -> str:
         """How it goes, in a line."""
         failed, allowed = (sum(map(len, kinds.values())) for kinds in (self.failures, self.allowed))
-        unknown = sum(seed.outcome == "unknown" for seeds in self.failures.values() for seed in seeds)
+        unknown = self.outcomes["unknown"]
+        failed += len(self.unanswered)
         return (
             f"{self.seeds:,} run{'s' * (self.seeds != 1)}, {self.seeds / self.seconds:.1f} a second, "
             f"{self.virtual_seconds / self.seconds:.0f} virtual seconds a second, {failed - unknown} failed"
@@ -163,6 +168,12 @@ class Tally:
             is_traceback = shown.startswith("simulator:")
             for line in first.summary.splitlines() if is_traceback else [first.summary]:
                 yield f"    {line}"
+        if self.unanswered:
+            first = self.unanswered[0]
+            yield (
+                f"unknown after faults beyond any promise: {len(self.unanswered)} of {self.seeds}, "
+                f"first of {first.workload}, seed {first.seed}"
+            )
         if self.lost:
             yield f"{len(self.lost)} scenarios could not be written, first {self.lost[0]}"
 

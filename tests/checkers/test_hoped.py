@@ -136,3 +136,24 @@ def test_an_outage_counts_unless_the_fault_ends_the_promise_to_recover(
     recorded = history(("add", 1), *fault(kind, "n1"), ("read", [1]))
     outage = Problem("recovery", "no operation succeeded on n1")
     assert judge(recorded, [limit_to_promise(SetFull(), promise, NODES)], [outage]).outcome == outcome
+
+
+@pytest.mark.parametrize(("restarted", "valid"), [(["n1"], "allowed"), ([], "invalid")])
+def test_a_leader_that_was_killed_to_cause_an_election_has_crashed(restarted, valid):
+    deposed = {"leader": "n1", "heir": None, "after": 0}
+    cut = {"cut": [["n1", "n2"]], "moment": "election", "deposed": deposed, "restarted": restarted}
+    steps = ("add", 1), ("start-partition", cut), ("stop-partition", {"cut": []}), ("read", [])
+    assert check(CRASH, *steps).valid == valid
+
+
+def test_a_crash_does_not_excuse_a_register_value_that_no_client_wrote():
+    invented = history(("write", 1), *fault("kill", "n1"), ("read", 777))
+    verdict = limit_to_promise(StaleReads(), Promise("x", unless=(CRASH,)), NODES).check(invented)
+    assert verdict.valid == "invalid" and "777" in verdict.summary
+
+
+def test_an_unacknowledged_write_does_not_excuse_a_read_before_it_began():
+    early = history(("add", 1), ("read", [1, 2]), ("add", 2, "info"), ("read", [1, 2]))
+    assert (
+        limit_to_promise(SetFull(), Promise("x", durable_reads=False), NODES).check(early).valid == "invalid"
+    )

@@ -17,6 +17,7 @@ from splitbrain.harness.night import record
 from tests.index.conftest import Nights
 from tests.index.test_bugs import entry, plan
 from tests.index.test_page import text_of
+from tests.privileges import require_root
 
 ROOT = Path(__file__).parents[2]
 
@@ -84,6 +85,7 @@ def odd(results: store.Results) -> store.Results:
 
 def test_a_store_on_a_disk_of_its_own_has_an_index(nights: Nights, tmp_path: Path) -> None:
     """There is a lost+found, which is root's alone."""
+    require_root("it makes a directory that another user cannot read")
     nights.night("1.0")
     (nights.root / "lost+found").mkdir(mode=0o700)
     os.chmod(nights.root, 0o777)

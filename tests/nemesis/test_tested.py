@@ -5,12 +5,13 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain import Nemesis
 from splitbrain.harness import store
 from splitbrain.harness.assembly import test_of as assemble
 from splitbrain.harness.cli import main
 from splitbrain.harness.faults import conditions, effective_faults, faults
 from splitbrain.harness.history import History
-from splitbrain.harness.simulation.scenario import simulate_seed
+from splitbrain.harness.simulation.scenario import simulate, simulate_seed
 from splitbrain.harness.simulation.sweep import Plan
 from splitbrain.harness.worlds.netns import NetnsCluster
 from splitbrain.harness.worlds.sim.cluster import SimCluster
@@ -59,8 +60,9 @@ def test_a_fault_that_does_nothing_fails_the_run(monkeypatch, method, nemesis, c
         pass
 
     monkeypatch.setattr(SimCluster, method, nothing)
-    results = run(nemesis).results
-    assert results.outcome == "injection failed" and complaint in results.summary
+    played = run(nemesis)
+    assert played.results.outcome == "injection failed" and complaint in played.results.summary
+    assert simulate(played.scenario).results.summary == played.results.summary
 
 
 def test_real_probes_find_a_cut_that_misses_one_direction(monkeypatch, tmp_path):
@@ -86,6 +88,20 @@ def test_the_timeline_knows_that_an_upgrade_started_a_killed_node():
     assert restarts
     by_time = {condition.begin_ns: condition for condition in reversed(conditions(played.history))}
     assert all(by_time[end.time].dead.isdisjoint(end.value["restarted"]) for end in restarts)
+
+
+class Pause(Nemesis):
+    async def start(self, cluster, nodes):
+        pass
+
+    async def stop(self, cluster, nodes):
+        pass
+
+
+def test_a_users_fault_is_not_taken_for_the_built_in_one_of_the_same_name():
+    played = run(f"{__name__}:Pause")
+    assert played.results.outcome == "valid", played.results.summary
+    assert {fault.kind for fault in faults(played.history)} == {"own-pause"}
 
 
 # --- The nemesis aims at what is there
@@ -153,6 +169,11 @@ def test_a_kill_lands_in_the_defragmentation_of_one_of_three_nodes(tmp_path):
     )
 
 
+def test_the_replay_of_a_moment_that_never_came_is_unknown_too():
+    played = run("kill", moment="log:no such line")
+    assert simulate(played.scenario).results.summary == played.results.summary
+
+
 def test_the_summary_says_if_no_failover_happened():
     stays = (7.0, "stop-partition", {"cut": [], "leaders": [[2.1, "n1"], [3.4, None]]})
     assert "No failover was seen" in judge(CUT, stays, served=("n2",)).summary
@@ -165,6 +186,13 @@ def test_a_run_whose_faults_are_too_short_for_a_failover_says_so():
 
 
 # --- Final reads
+
+
+@pytest.mark.parametrize("workload", ["lock", "session"])
+def test_a_node_without_a_client_does_the_final_operations_of_each_thread(workload):
+    played = run("none", workload=workload, concurrency=2, rate=20.0)
+    assert played.results.outcome == "valid", played.results.summary
+    assert any(op.node == "n3" and op.type == "ok" and op.key != "probe" for op in played.history.ops)
 
 
 def test_every_node_gets_final_reads_from_fewer_clients():
@@ -180,3 +208,15 @@ def test_a_node_without_a_client_that_lacks_elements_is_found(tmp_path):
     options += ["--rate=20", "--time-limit=1", "--setting=convergence=1"]
     assert main(["test", *options, f"--store={tmp_path}"]) == 1
     assert store.read_results(tmp_path / "latest").outcome == "invalid"
+
+
+def test_a_node_that_the_workload_does_not_ask_during_the_recovery_is_probed(monkeypatch):
+    from splitbrain import Operation, generator
+    from splitbrain.workloads.register import Register
+
+    only_n1 = generator.on_threads(lambda thread: thread == 0, generator.repeat(Operation("read", key="x")))
+    monkeypatch.setattr(Register, "generator", lambda self, test: only_n1)
+    monkeypatch.setattr("splitbrain.harness.run.QUIET", 0.0)
+    played = run("none", time_limit=1.0)
+    assert not played.results.problems
+    assert {op.node for op in played.history.ops if op.type == "ok"} == {"n1", "n2", "n3"}

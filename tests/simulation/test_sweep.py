@@ -342,3 +342,12 @@ def test_unknown_is_counted_apart_from_failures() -> None:
     for outcome in ("unknown", "unknown", "invalid"):
         tally.add(Seed("register", 0, outcome, outcome, "", None, 0, {}, 0.0, 0.0))
     assert tally.line().endswith("1 failed, 2 unknown")
+
+
+def test_an_unknown_run_without_a_scenario_is_named():
+    from splitbrain.harness.simulation.sweep import Seed, Tally
+
+    tally = Tally()
+    tally.add(Seed("set", 7, "unknown", None, "no final read", None, 0, {}, 0.0, 0.0))
+    assert "0 failed, 1 unknown" in tally.line()
+    assert any(line.startswith("unknown") and "seed 7" in line for line in tally.lines())
