@@ -508,12 +508,15 @@ class _Run:
             if not silent:
                 deadline = max(deadline, free + lasting)
         left = await self._phase(interpreter, clients, deadline=deadline, stop_when=recovered)
-        if test.script is not None and silent and not self._given_up() and recorder.now() < deadline:
-            await probe()  # the script has ended, and what it leaves open is to be found out
-        if left is None or self._given_up():
-            return None
         promised = healed + gen.nanoseconds(test.system.recovery_bound(test.options))
         unasked = any(answered.get(node, 0) < promised for node in silent)
+        if script is not None and silent and not self._given_up() and recorder.now() < deadline:
+            if unasked or not script.healed_ns:
+                await probe()  # the script has ended, and what it leaves open is to be found out
+            else:
+                await self._idle_until(interpreter, recorder, deadline)
+        if left is None or self._given_up():
+            return None
         if unasked and script is None and not self.interrupted and recorder.now() >= deadline:
             # The workload may have spent all its operations on other nodes, which is no fault of this one.
             expired, deadline = deadline, recorder.now() + gen.nanoseconds(test.operation_timeout)
