@@ -96,7 +96,10 @@ class Exempted:
     def check(self, history: History) -> Verdict:
         verdict = self._check_safety(history)
         fatal = self._first_exempting(history, [one for one in self.exemptions if not one.recovers])
-        return msgspec.structs.replace(verdict, recovery_exempt=fatal is not None)
+        if fatal is None:
+            return verdict
+        details = {**verdict.details, "recovery exempt from": fatal.begin_ns / 1e9}
+        return msgspec.structs.replace(verdict, recovery_exempt=True, details=details)
 
     def _check_safety(self, history: History) -> Verdict:
         found = self.judge.check(history)

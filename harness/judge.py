@@ -75,7 +75,7 @@ def judge(
         outcome=outcome,
         summary=summary,
         verdicts=verdicts,
-        problems=[ProblemRecord(kind=problem.kind, message=problem.message) for problem in problems],
+        problems=[ProblemRecord(kind=one.kind, message=one.message, at=one.at) for one in problems],
         operations=sum(sum(count.values()) for count in counts.values()),
         counts=counts,
         seconds=(int(history.time[-1]) - int(history.time[0])) / 1e9 if len(history) else 0.0,
@@ -86,12 +86,16 @@ def weigh(
     verdicts: Sequence[Verdict], problems: Sequence[Problem | ProblemRecord], safety_only: bool
 ) -> tuple[Outcome, str]:
     """Return the outcome of a run with these verdicts and problems, and its weightiest reason."""
-    safety_only = safety_only or any(verdict.recovery_exempt for verdict in verdicts)
+    exempt = [one.details.get("recovery exempt from", 0.0) for one in verdicts if one.recovery_exempt]
+    excused_from = 0.0 if safety_only else min(exempt, default=0.0)
+    safety_only = safety_only or bool(exempt)
     # Problems first: of reasons that weigh the same, they are what the verdicts' doubt comes from.
     reasons: list[tuple[Outcome, str]] = [
         (_BY_PROBLEM[problem.kind], problem.message)
         for problem in problems
-        if not (safety_only and problem.kind in _EXCUSED)
+        if not (
+            safety_only and problem.kind in _EXCUSED and (problem.at is None or problem.at >= excused_from)
+        )
     ]
     reasons += [
         (outcome_of(verdict), f"{verdict.checker}: {verdict.summary}")

@@ -78,6 +78,8 @@ class Problem:
     recovery: it did not serve again after the heal ·
     interrupted: somebody pressed Ctrl-C (what was recorded is judged as it is)."""
     message: str
+    at: float | None = None
+    """When an agent first crashed in this way, in seconds since the first operation."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -185,6 +187,7 @@ class _Run:
         self.interpreter: Interpreter | None = None
         self.seen_bugs: set[str] = set()
         self._last_words: dict[tuple[str, str], str] = {}
+        self._crashed_at: dict[tuple[str, str], float] = {}
         self.errors: dict[str, str] = {}
         """Of each function's operations, why the last one that failed did."""
         self.served = 0
@@ -211,7 +214,7 @@ class _Run:
             if isinstance(self.world, OnDemand):
                 self.world.needed = self.test.nemesis.capabilities
             cluster = await self.world.open(self.test.nodes, self._nodes_directory(), self.test.seed)
-            cluster.on_exit(lambda exit_: self._note_exit(cluster, exit_))
+            cluster.on_exit(lambda exit_: self._note_exit(cluster, exit_, recorder))
             cluster.on_violation(self._violated)
             try:
                 await self._start_system(cluster)
@@ -666,8 +669,10 @@ class _Run:
         if self.interpreter is not None:
             self.interpreter.fail(error)
 
-    def _note_exit(self, cluster: Cluster, exit_: Exit) -> None:
+    def _note_exit(self, cluster: Cluster, exit_: Exit, recorder: Recorder) -> None:
         if not exit_.expected:
+            seconds = 0.0 if self.phase == "setup" else recorder.now() / 1e9
+            self._crashed_at.setdefault((exit_.node, exit_.status), seconds)
             self._last_words[exit_.node, exit_.status] = tail_of_log(cluster, exit_.node, 1).strip()
 
     def _judge_exits(self, cluster: Cluster) -> None:
@@ -681,9 +686,8 @@ class _Run:
             said = tail_of_log(cluster, node, 1).strip()
             if cluster.running(node) or sum(one.node == node for one in cluster.exits) > count:
                 said = self._last_words.get((node, status), said)  # a later process has written since
-            self._problem(
-                "crash", f"{node} ended on its own{times}: {status} (log: {cluster.log(node)}) {said}"
-            )
+            message = f"{node} ended on its own{times}: {status} (log: {cluster.log(node)}) {said}"
+            self.problems.append(Problem("crash", message, self._crashed_at.get((node, status))))
 
     def _judge_success(self, counts: Mapping[str, Mapping[str, int]]) -> None:
         if not counts and not any(problem.kind == "setup" for problem in self.problems):

@@ -155,6 +155,8 @@ class ProblemRecord(msgspec.Struct, kw_only=True):
 
     kind: str
     message: str
+    at: float | None = None
+    """Of a crash: seconds since the first operation."""
 
 
 class Results(msgspec.Struct, kw_only=True):

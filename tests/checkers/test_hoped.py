@@ -157,3 +157,12 @@ def test_an_unacknowledged_write_does_not_excuse_a_read_before_it_began():
     assert (
         limit_to_promise(SetFull(), Promise("x", durable_reads=False), NODES).check(early).valid == "invalid"
     )
+
+
+@pytest.mark.parametrize(("at", "outcome"), [(0.0, "crashed"), (1000.0, "valid")])
+def test_a_fault_that_ends_the_promise_of_recovery_excuses_only_later_crashes(at, outcome):
+    checker = limit_to_promise(
+        SetFull(), Promise("x", unless=(Exemption("power cut", recovers=False),)), NODES
+    )
+    run = history(("add", 1), *fault("power", "n1"), ("read", [1]))
+    assert judge(run, [checker], [Problem("crash", "n3 ended on its own", at)]).outcome == outcome
