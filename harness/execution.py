@@ -21,10 +21,9 @@ from splitbrain.harness.progress import Phases, Progress, kernels_told
 from splitbrain.harness.recorder import Unwritable
 from splitbrain.harness.run import Problem, run_in
 from splitbrain.harness.store import Results, TestRecord
-from splitbrain.harness.systems import System
 from splitbrain.harness.test import Test
 from splitbrain.harness.test import followers as followers_of
-from splitbrain.harness.worlds import Cluster, Configurable, Delivering, SetupError, World
+from splitbrain.harness.worlds import Cluster, Configurable, SetupError, World
 
 
 class Missing(Exception):
@@ -92,8 +91,6 @@ def _drive(
     progress = Progress(test.name, test.nemesis.marks, terminal)
     if isinstance(world, Configurable):
         world.tell = progress.say
-    if isinstance(world, Delivering):
-        world.packages = getattr(test.system, "packages", System.packages)
     phases = Phases(progress)
     followers = followers_of(test) if stop_on_violation else ()
 

@@ -59,7 +59,17 @@ from splitbrain.harness.store import StoreError
 from splitbrain.harness.systems import LEADER_SECONDS, RejectsProbes, Replicated, has_settled, tail_of_log
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Environment, Follower, Script, Test
-from splitbrain.harness.worlds import Cluster, Exit, InjectionError, OnDemand, SetupError, World, WorldError
+from splitbrain.harness.worlds import (
+    DEFAULT_PACKAGES,
+    Cluster,
+    Delivering,
+    Exit,
+    InjectionError,
+    OnDemand,
+    SetupError,
+    World,
+    WorldError,
+)
 
 ProblemKind = Literal[
     "violation", "setup", "injection", "crash", "harness", "store", "no-success", "recovery", "interrupted"
@@ -213,6 +223,8 @@ class _Run:
         try:
             if isinstance(self.world, OnDemand):
                 self.world.needed = self.test.nemesis.capabilities
+            if isinstance(self.world, Delivering):
+                self.world.packages = getattr(self.test.system, "packages", DEFAULT_PACKAGES)
             cluster = await self.world.open(self.test.nodes, self._nodes_directory(), self.test.seed)
             cluster.on_exit(lambda exit_: self._note_exit(cluster, exit_, recorder))
             cluster.on_violation(self._violated)

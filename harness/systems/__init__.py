@@ -19,7 +19,7 @@ from random import Random
 from typing import TYPE_CHECKING, Literal, Protocol, runtime_checkable
 
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
-from splitbrain.harness.worlds import Cluster, Link, SetupError, Shape
+from splitbrain.harness.worlds import DEFAULT_PACKAGES, Cluster, Link, SetupError, Shape
 
 if TYPE_CHECKING:  # a client may live on a host that has nothing but Python: histories need more
     from splitbrain.harness.history import Versioned
@@ -216,9 +216,9 @@ class System(Protocol):
     settings: Sequence[str] | None = ()
     """The names that `--setting` and `--upgrade-to` may set, and `start` finds in `options.extra`; None: the
     system itself says what it knows."""
-    packages: tuple[str, ...] = ("httptools", "msgpack", "msgspec", "sortedcontainers", "uvicorn", "uvloop")
+    packages: tuple[str, ...] = DEFAULT_PACKAGES
     """Import names of the Python packages that the system's agent needs on a node. Worlds whose nodes have
-    their own file system send these, with their dependencies. Existing adapters rely on the default."""
+    their own file system send these, with their dependencies."""
 
     @abstractmethod
     def promises(self, options: Options) -> Mapping[str, Promise]:

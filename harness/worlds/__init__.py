@@ -66,6 +66,9 @@ CAPABILITIES: Mapping[str, str] = {
 }
 """Every capability there is, and what it means."""
 
+DEFAULT_PACKAGES = ("httptools", "msgpack", "msgspec", "sortedcontainers", "uvicorn", "uvloop")
+"""The Python packages that `Cluster.python` can import if the system declares none of its own."""
+
 
 class SetupError(Exception):
     """The run cannot start: something is missing on this machine, or a system did not come up.

@@ -15,7 +15,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
-from splitbrain.harness.worlds import Completed, SetupError, fence, fuse
+from splitbrain.harness.worlds import DEFAULT_PACKAGES, Completed, SetupError, fence, fuse
 from splitbrain.harness.worlds.docker import images, leftovers
 from splitbrain.harness.worlds.docker.adopted import AdoptedCluster
 from splitbrain.harness.worlds.docker.carrier import HarnessEnd
@@ -75,7 +75,7 @@ class Docker:
         containers: those that are to be adopted, joined by commas; None: all nodes are made."""
         self.tell: Callable[[str], None] = lambda line: None
         self.needed: frozenset[str] = frozenset()
-        self.packages: tuple[str, ...] = ()
+        self.packages: tuple[str, ...] = DEFAULT_PACKAGES
 
     @property
     def adopts(self) -> bool:

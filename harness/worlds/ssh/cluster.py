@@ -21,6 +21,7 @@ from typing import Any, TypeVar
 
 from splitbrain import ROOT
 from splitbrain.harness.worlds import (
+    DEFAULT_PACKAGES,
     Completed,
     InjectionError,
     Link,
@@ -86,7 +87,7 @@ class Ssh:
         """clocks: whose are set off: the `hosts`' own; None: those of their processes."""
         self.tell: Callable[[str], None] = lambda line: None
         self.needed: frozenset[str] = frozenset()
-        self.packages: tuple[str, ...] = ()
+        self.packages: tuple[str, ...] = DEFAULT_PACKAGES
 
     def missing(self) -> str | None:
         try:
