@@ -76,7 +76,8 @@ class Membership:
         waited = round(loop.time() - begun, 9)
         if isinstance(given, Mapping):  # in a move or a clone, the order says which node is which
             nodes.sort(key=list(given["nodes"]).index)
-        nodes = self._chosen(environment, nodes, change)
+        if not isinstance(given, Mapping) or given["nodes"]:  # a change that hit no node is repeated as such
+            nodes = self._chosen(environment, nodes, change)
         environment.taken.update(nodes)
         environment.plans.append((loop.time(), operation.f, {"change": change, "nodes": nodes}))
         done = change

@@ -56,3 +56,10 @@ def test_files_of_both_versions_open(tmp_path):
         f'{{"version": 2, {common}, "healed": 2.0, "rejoined": 0.0, "lookups": [[1.0, "n1", null]]}}'
     )
     assert (scenario.read(path).healed, scenario.read(path).lookups[0].node) == (2.0, "n1")
+
+
+def test_a_change_of_membership_that_hit_no_node_hits_none_in_the_replay():
+    missed = scenario.Fault(0.5, "start-membership", {"change": "move", "nodes": []})
+    one = scenario.Scenario(workload="register", nodes=3, servers=3, time_limit=1.0, faults=[missed])
+    _, completed = scenario.simulate(one).history.nemesis[0]
+    assert completed.value["nodes"] == []
