@@ -43,7 +43,7 @@ def test_it_goes_on_when_operations_fail_and_clients_crash() -> None:
 
 
 def test_at_the_end_every_session_does_what_each_guarantee_is_about() -> None:
-    test: Any = SimpleNamespace(concurrency=4)
+    test: Any = SimpleNamespace(final_threads=4)
     begun = invocations(perfect(gen.clients(Session().final_generator(test)), concurrency=4))
     values = [op.value for op in begun if op.f == "write"]
     assert len(values) == len(set(values)) == 8 and max(values) < 0
