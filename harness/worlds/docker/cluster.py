@@ -178,6 +178,7 @@ class Docker:
         if containers is None:
             disks = bool(self.needed & DISKS)
             cluster = DockerCluster(engine, own, run_name, nodes, directory, image, disks=disks)
+            cluster.has_default_image = named is None
         else:
             cluster = AdoptedCluster(engine, own, run_name, nodes, directory, containers)
         try:
@@ -208,6 +209,8 @@ class DockerCluster(OnEngine):
             CAPABILITIES | CLOCKS | ROT | SCARCITY | RESETS | (DISKS if disks else frozenset())
         )
         self._image = image
+        self.has_default_image = image is own
+        """Whether the image is this project's own, with or without a system's packages."""
         self._network = self._name("network")
         self._addresses = ""
         """How every address begins."""
@@ -352,7 +355,7 @@ class DockerCluster(OnEngine):
         try:
             await self._start_process(node, argv, {**self._image.environment, **env}, user)
         except SetupError as error:
-            if self._image is not self._own or "No such file" not in str(error):
+            if not self.has_default_image or "No such file" not in str(error):
                 raise
             raise SetupError(
                 f"{error} The default image contains only this project's agent: name another image, or a "
