@@ -330,14 +330,14 @@ class NetnsCluster(OnDisks):
 
 def _children(pid: int) -> list[int]:
     found = []
-    for status in Path("/proc").glob("[0-9]*/stat"):
+    for process in filter(str.isdigit, os.listdir("/proc")):
         try:
-            # After the name, which is in brackets and may hold anything: state, parent.
-            parent = int(status.read_text().rpartition(")")[2].split()[1])
-        except FileNotFoundError:
-            continue
-        if parent == pid:
-            found.append(int(status.parent.name))
+            stat = Path(f"/proc/{process}/stat").read_bytes()
+        except (FileNotFoundError, ProcessLookupError, PermissionError):
+            continue  # the process has exited, or `hidepid` hides it
+        # The state and the parent follow the name, which is in parentheses and may hold any bytes.
+        if int(stat.rpartition(b")")[2].split()[1]) == pid:
+            found.append(int(process))
     return found
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import queue
 import ssl
 import threading
@@ -82,7 +83,7 @@ def test_a_removed_watch_takes_its_handler_along(configure: Any, tmp_path: Path)
     ((pid, index),) = lines(tmp_path / "pid", 1)
     assert index > 0
     configure()
-    until(lambda: not Path(f"/proc/{pid}").exists())
+    until(lambda: not os.path.exists(f"/proc/{pid}"))
 
 
 def test_a_wrong_token_and_a_missing_program_are_logged(agent: Any, configure: Any) -> None:

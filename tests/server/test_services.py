@@ -291,9 +291,9 @@ async def test_whatever_a_check_is_told_to_ask_it_finds_something(
 
 def _runs(*command: str) -> bool:
     line = "".join(f"{word}\0" for word in command).encode()
-    for path in Path("/proc").glob("[0-9]*/cmdline"):
+    for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
-            if path.read_bytes() == line:
+            if (process / "cmdline").read_bytes() == line:
                 return True
     return False
 

@@ -74,10 +74,10 @@ class MarkedHarness:
     def processes(self) -> list[int]:
         """Every process on this machine that descends from the harness, and is not a zombie."""
         found = []
-        for path in Path("/proc").glob("[0-9]*/environ"):
+        for process in Path("/proc").glob("[0-9]*"):
             try:
-                if f"{MARK}={self.mark}".encode() in path.read_bytes().split(b"\0"):
-                    found.append(int(path.parent.name))
+                if f"{MARK}={self.mark}".encode() in (process / "environ").read_bytes().split(b"\0"):
+                    found.append(int(process.name))
             except OSError:
                 pass  # ended meanwhile, or another user's
         return found

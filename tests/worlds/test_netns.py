@@ -219,6 +219,20 @@ def test_a_node_has_a_host_name_and_process_ids_of_its_own_and_knows_the_others_
     with_cluster(tmp_path, 2, body)
 
 
+@pytest.mark.parametrize("error", [FileNotFoundError, ProcessLookupError])
+def test_a_process_that_exits_during_the_scan_of_proc_is_skipped(monkeypatch, error):
+    read_bytes = Path.read_bytes
+
+    def exit_while_read(path):
+        if path == Path("/proc/1/stat"):
+            raise error
+        return read_bytes(path)
+
+    monkeypatch.setattr(Path, "read_bytes", exit_while_read)
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
+        assert child.pid in netns._children(os.getpid())
+
+
 def test_a_person_can_enter_a_node_from_outside(tmp_path: Path) -> None:
     async def main() -> None:
         cluster = await Netns().open(("n1", "n2"), tmp_path)

@@ -181,6 +181,6 @@ def _processes() -> set[int]:
 
 def _is_process(thread: int) -> bool:
     """Whether it is the first of its threads."""
-    with suppress(FileNotFoundError), open(f"/proc/{thread}/status") as status:
+    with suppress(FileNotFoundError, ProcessLookupError), open(f"/proc/{thread}/status") as status:
         return f"\nTgid:\t{thread}\n" in status.read()
     return False
