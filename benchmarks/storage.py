@@ -19,8 +19,8 @@ from pathlib import Path
 import uvloop
 
 from splitbrain.impl.raft import Entry
+from splitbrain.impl.real_ports import SystemDisk
 from splitbrain.impl.storage import Storage
-from splitbrain.impl.system import SystemDisk
 
 ENTRY_BYTES = 100
 SECONDS_PER_LINE = 2.0

@@ -2,7 +2,7 @@
 
 Sources, later ones winning: the defaults, `-dev`, each `-config-file` and the files of each `-config-dir` (in
 the order given, a directory's in lexical order), the flags, each `-hcl`. Lists (`retry_join`) add up. Keys
-without effect here are told once, so that files written for Consul serve (`impl.consul_keys`).
+without effect here are told once, so that files written for Consul serve (`impl.settings.keys`).
 """
 
 from __future__ import annotations

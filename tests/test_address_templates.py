@@ -9,9 +9,9 @@ import subprocess
 
 import pytest
 
-from splitbrain.impl import interfaces
-from splitbrain.impl.address_templates import expand
-from splitbrain.impl.interfaces import BROADCAST, LOOPBACK, MULTICAST, UP, Interface
+from splitbrain.impl.net import interfaces
+from splitbrain.impl.net.address_templates import expand
+from splitbrain.impl.net.interfaces import BROADCAST, LOOPBACK, MULTICAST, UP, Interface
 
 MACHINE = [
     Interface(name, ipaddress.ip_interface(address), flags, name == "eth0")

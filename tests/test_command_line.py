@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.impl.command_line import BrokenConfig, UsageError, _agent_config, load, with_node_id
 from splitbrain.impl.config import AgentConfig
-from splitbrain.impl.consul_keys import KEYS
 from splitbrain.impl.gossip import LAN
-from splitbrain.impl.system import SystemDisk, system_ports
+from splitbrain.impl.real_ports import SystemDisk, system_ports
+from splitbrain.impl.settings.keys import KEYS
+from splitbrain.impl.settings.load import BrokenConfig, UsageError, _agent_config, load, with_node_id
 
 SECOND_NS = 1_000_000_000
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from splitbrain.impl.command_line import BrokenConfig, UsageError, load
+from splitbrain.impl.settings.load import BrokenConfig, UsageError, load
 
 TEXTS = {
     "hcl": '# Büro\nnode_name = "n7"\nnode_meta {\n  motd = <<END\nhello\nEND\n}\n',

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from splitbrain.impl import hcl
+from splitbrain.impl.formats import hcl
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ import logging
 from pathlib import Path
 
 from splitbrain.impl.config import LogConfig
-from splitbrain.impl.logs import AsJson, Lines, RotatingFile, Throttle
+from splitbrain.impl.telemetry.logs import AsJson, Lines, RotatingFile, Throttle
 
 
 def record(text: str) -> logging.LogRecord:

@@ -9,7 +9,7 @@ import time
 import pytest
 import uvloop
 
-from splitbrain.impl.system import SystemClock
+from splitbrain.impl.real_ports import SystemClock
 
 pytestmark = pytest.mark.alone  # some are about which of two timers is due first
 

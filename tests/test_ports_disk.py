@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.impl.system import DirectoryInUse, SystemDisk
+from splitbrain.impl.real_ports import DirectoryInUse, SystemDisk
 
 
 @pytest.fixture
@@ -158,7 +158,7 @@ def test_the_loop_goes_on_while_the_disk_is_slow(disk: SystemDisk, monkeypatch: 
 def test_a_directory_is_for_one_process_at_a_time_and_says_for_which(
     directory: Path, disk: SystemDisk
 ) -> None:
-    program = f"from splitbrain.impl.system import *; SystemDisk(Path({str(directory)!r}))"
+    program = f"from splitbrain.impl.real_ports import *; SystemDisk(Path({str(directory)!r}))"
     other = subprocess.run(
         [sys.executable, "-c", program],
         capture_output=True,

@@ -11,7 +11,7 @@ import pytest
 import uvloop
 
 from splitbrain.impl.ports import Address
-from splitbrain.impl.system import SystemNetwork
+from splitbrain.impl.real_ports import SystemNetwork
 
 ANY_PORT: Address = ("127.0.0.1", 0)
 

@@ -15,12 +15,12 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.impl import archive
 from splitbrain.impl.acl import policy
 from splitbrain.impl.acl.config import AclConfig, Secrets
 from splitbrain.impl.config import HttpConfig
 from splitbrain.impl.features import TABLES, snapshot
-from splitbrain.impl.features.wholeness import contradiction
+from splitbrain.impl.features.integrity import contradiction
+from splitbrain.impl.formats import snapshot_archive
 from splitbrain.impl.server.frames import RAFT, RPC
 
 from . import seeds
@@ -133,11 +133,15 @@ def _tar(state: bytes) -> bytes:
     meta = b'{"Format": "proconsul"}'
     sums = "".join(
         f"{hashlib.sha256(content).hexdigest()}  {name}\n"
-        for name, content in ((archive.META, meta), (archive.STATE, state))
+        for name, content in ((snapshot_archive.META, meta), (snapshot_archive.STATE, state))
     ).encode()
     out = io.BytesIO()
     with tarfile.open(fileobj=out, mode="w") as tar:
-        for name, content in ((archive.META, meta), (archive.STATE, state), (archive.SUMS, sums)):
+        for name, content in (
+            (snapshot_archive.META, meta),
+            (snapshot_archive.STATE, state),
+            (snapshot_archive.SUMS, sums),
+        ):
             info = tarfile.TarInfo(name)
             info.size = len(content)
             tar.addfile(info, io.BytesIO(content))

@@ -22,7 +22,7 @@ from enum import IntEnum
 from functools import lru_cache
 from typing import Any, Literal, NamedTuple
 
-from splitbrain.impl import hcl
+from splitbrain.impl.formats import hcl
 
 
 class Access(IntEnum):

@@ -11,9 +11,9 @@ from splitbrain.impl.features import sessions
 from splitbrain.impl.features.catalog.rows import GONE, VERSIONS
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.ports import Clock, Timer
+from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.server.local import Local
-from splitbrain.impl.server.requests import RequestFailed
 from splitbrain.impl.state import StateMachine, encode_command
 
 

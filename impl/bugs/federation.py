@@ -9,8 +9,8 @@ import msgspec
 
 from splitbrain.impl.gossip import Gossip
 from splitbrain.impl.gossip.coordinates import Tuning, Vivaldi
+from splitbrain.impl.requests import DEFAULT, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent import Agent
-from splitbrain.impl.server.requests import DEFAULT, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.servers import ServerList
 
 

@@ -18,10 +18,10 @@ from splitbrain.impl.features import txn
 from splitbrain.impl.features.kv import PAIRS, CompareAndSet, Set
 from splitbrain.impl.ports import Clock, Disk, Ports
 from splitbrain.impl.raft import NotLeader, Raft, Role
+from splitbrain.impl.requests import DEFAULT, Reply, Request
+from splitbrain.impl.requests import Options as RequestOptions
 from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.server.driver import Driver
-from splitbrain.impl.server.requests import DEFAULT, Reply, Request
-from splitbrain.impl.server.requests import Options as RequestOptions
 from splitbrain.impl.state import StateMachine, Store, Watch, Watches, encode_command
 from splitbrain.impl.state.machine import View
 from splitbrain.impl.storage import Storage
@@ -303,9 +303,9 @@ class ForgetsFolders(Agent):
     one.)"""
 
     def __init__(self, config: AgentConfig, ports: Ports, **parts: Any) -> None:
-        from splitbrain.impl import system  # there is none in the simulator
+        from splitbrain.impl import real_ports  # there is none in the simulator
 
-        port: Any = system
+        port: Any = real_ports
         port._flush_directory = lambda directory: None
         opening: Any = Storage.open
         opening.__kwdefaults__["segment_bytes"] = 1

@@ -15,7 +15,7 @@ import pkgutil
 import sys
 from collections.abc import Iterable, Sequence
 
-from splitbrain.impl.command import (
+from splitbrain.impl.commands._base import (
     DONE,
     HELP,
     NO_SUCH_COMMAND,

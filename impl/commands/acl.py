@@ -5,9 +5,9 @@ Source: Consul, command/acl/bootstrap, command/acl/agenttokens.
 
 from __future__ import annotations
 
-from splitbrain.impl.acl.client import content, group, show, trying
-from splitbrain.impl.client import HTTP_FLAGS, Client
-from splitbrain.impl.command import FORMAT, Command, Given, Refused, say
+from splitbrain.impl.commands._acl import content, group, show, trying
+from splitbrain.impl.commands._base import FORMAT, Command, Given, Refused, say
+from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 from splitbrain.impl.commands.acl_token import about_token
 
 KINDS = {

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from splitbrain.impl.acl import client as acl
-from splitbrain.impl.acl.client import Thing, named_id, trying
-from splitbrain.impl.client import HTTP_FLAGS, Client
-from splitbrain.impl.command import Command, Flag, Given, Refused, WrongCommand
+from splitbrain.impl.commands import _acl as acl
+from splitbrain.impl.commands._acl import Thing, named_id, trying
+from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand
+from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 
 
 def _about(role: Mapping[str, Any], meta: bool) -> Iterator[str]:

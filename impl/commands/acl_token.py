@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from splitbrain.impl.acl import client as acl
-from splitbrain.impl.acl.client import Thing, trying, whole_id
-from splitbrain.impl.client import HTTP_FLAGS, Client
-from splitbrain.impl.command import Command, Flag, Given, Refused, WrongCommand, say
-from splitbrain.impl.durations import parse_duration
+from splitbrain.impl.commands import _acl as acl
+from splitbrain.impl.commands._acl import Thing, trying, whole_id
+from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, say
+from splitbrain.impl.commands._client import HTTP_FLAGS, Client
+from splitbrain.impl.formats.durations import parse_duration
 
 
 def about_token(token: Mapping[str, Any], meta: bool) -> Iterator[str]:

@@ -1,6 +1,6 @@
 """`proconsul agent`: run an agent on this machine.
 
-`impl.program` has its exit codes, `impl.command_line` its flags.
+`impl.program` has its exit codes, `impl.settings.load` its flags.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from splitbrain.impl import logs
-from splitbrain.impl.command import HELP, Command, say
-from splitbrain.impl.command_line import usage
+from splitbrain.impl.commands._base import HELP, Command, say
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.program import MACHINE_ERROR, OK, AgentFactory, Failed, Program, explain, program
 from splitbrain.impl.server.agent import Agent
+from splitbrain.impl.settings.load import usage
+from splitbrain.impl.telemetry import logs
 
 
 def run(arguments: Sequence[str], make: AgentFactory = Agent) -> int:
@@ -46,7 +46,7 @@ def _run_on_this_machine(made: Program, directory: Path) -> int:
     # Not where a simulator imports this module: it may run where there is neither.
     import uvloop
 
-    from splitbrain.impl.system import SystemDisk, system_ports
+    from splitbrain.impl.real_ports import SystemDisk, system_ports
 
     disk = SystemDisk(directory)
     try:

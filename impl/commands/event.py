@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import re
 
-from splitbrain.impl.client import CLIENT_FLAGS, Client
-from splitbrain.impl.command import Command, Flag, Given, WrongCommand, say
+from splitbrain.impl.commands._base import Command, Flag, Given, WrongCommand, say
+from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 FILTERS = ("node", "service", "tag")
 

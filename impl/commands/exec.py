@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from splitbrain.impl.command import Command, Given, Refused
+from splitbrain.impl.commands._base import Command, Given, Refused
 
 
 def _exec(given: Given) -> None:

@@ -5,8 +5,8 @@ Source: Consul, command/forceleave.
 
 from __future__ import annotations
 
-from splitbrain.impl.client import CLIENT_FLAGS, Client
-from splitbrain.impl.command import Command, Flag, Given, WrongCommand
+from splitbrain.impl.commands._base import Command, Flag, Given, WrongCommand
+from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 
 def _force_leave(given: Given) -> None:

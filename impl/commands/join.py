@@ -5,8 +5,8 @@ Source: Consul, command/join.
 
 from __future__ import annotations
 
-from splitbrain.impl.client import CLIENT_FLAGS, Answered, Client
-from splitbrain.impl.command import Command, Flag, Given, Refused, WrongCommand, complain, say
+from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, complain, say
+from splitbrain.impl.commands._client import CLIENT_FLAGS, Answered, Client
 
 
 def _join(given: Given) -> None:

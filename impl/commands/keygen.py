@@ -8,7 +8,7 @@ from __future__ import annotations
 import secrets
 from base64 import b64encode
 
-from splitbrain.impl.command import Command, Given, say
+from splitbrain.impl.commands._base import Command, Given, say
 
 
 def _keygen(given: Given) -> None:

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from splitbrain.impl.client import CLIENT_FLAGS, Client
-from splitbrain.impl.command import Command, Flag, Given, Refused, WrongCommand, say
+from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, say
+from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 RELAY_FACTOR_MAX = 5
 

@@ -12,8 +12,8 @@ import posixpath
 from collections.abc import Mapping
 from typing import Any
 
-from splitbrain.impl.client import HTTP_FLAGS, Answered, Client
-from splitbrain.impl.command import Command, Flag, Given, Refused, WrongCommand, content, say
+from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, content, say
+from splitbrain.impl.commands._client import HTTP_FLAGS, Answered, Client
 
 CAS = Flag("cas", "Only if the key has the given -modify-index.", False)
 MODIFY_INDEX = Flag("modify-index", "The expected index for -cas. 0: the key must not exist.", 0, "index")

@@ -5,8 +5,8 @@ Source: Consul, command/leave.
 
 from __future__ import annotations
 
-from splitbrain.impl.client import CLIENT_FLAGS, Client
-from splitbrain.impl.command import Command, Given, say
+from splitbrain.impl.commands._base import Command, Given, say
+from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 
 def _leave(given: Given) -> None:

@@ -13,8 +13,17 @@ import subprocess
 import time
 from collections.abc import Sequence
 
-from splitbrain.impl.client import HTTP_FLAGS, Answered, Client, Silent
-from splitbrain.impl.command import DONE, NOT_DONE, Command, Flag, Given, Refused, WrongCommand, complain
+from splitbrain.impl.commands._base import (
+    DONE,
+    NOT_DONE,
+    Command,
+    Flag,
+    Given,
+    Refused,
+    WrongCommand,
+    complain,
+)
+from splitbrain.impl.commands._client import HTTP_FLAGS, Answered, Client, Silent
 
 TTL_SECONDS = 15
 LOOK_SECONDS = 2.0

@@ -5,8 +5,8 @@ Source: Consul, command/maint.
 
 from __future__ import annotations
 
-from splitbrain.impl.client import CLIENT_FLAGS, Client
-from splitbrain.impl.command import Command, Flag, Given, WrongCommand, say
+from splitbrain.impl.commands._base import Command, Flag, Given, WrongCommand, say
+from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 OF_NODE, OF_SERVICE = "_node_maintenance", "_service_maintenance:"
 

@@ -9,8 +9,8 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from splitbrain.impl.client import CLIENT_FLAGS, Client
-from splitbrain.impl.command import Command, Flag, Given, WrongCommand, complain, say, table
+from splitbrain.impl.commands._base import Command, Flag, Given, WrongCommand, complain, say, table
+from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 NOBODY = 2
 """The exit code if there is no such member."""

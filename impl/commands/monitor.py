@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import http.client
 
-from splitbrain.impl.client import CLIENT_FLAGS, Client
-from splitbrain.impl.command import DONE, NOT_DONE, Command, Flag, Given, complain, say
+from splitbrain.impl.commands._base import DONE, NOT_DONE, Command, Flag, Given, complain, say
+from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 
 def _monitor(given: Given) -> int:

@@ -9,8 +9,8 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from splitbrain.impl.client import HTTP_FLAGS, Client
-from splitbrain.impl.command import FORMAT, Command, Flag, Given, Refused, WrongCommand, say
+from splitbrain.impl.commands._base import FORMAT, Command, Flag, Given, Refused, WrongCommand, say
+from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 
 PATH = "/v1/operator/autopilot/configuration"
 

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from splitbrain.impl.client import HTTP_FLAGS, Client
-from splitbrain.impl.command import Command, Flag, Given, WrongCommand, say, table
+from splitbrain.impl.commands._base import Command, Flag, Given, WrongCommand, say, table
+from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 
 
 def _instances(given: Given) -> None:

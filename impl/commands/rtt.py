@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import msgspec
 
-from splitbrain.impl.client import CLIENT_FLAGS, Client
-from splitbrain.impl.command import Command, Flag, Given, Refused, WrongCommand, say
+from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, say
+from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 from splitbrain.impl.gossip import Coordinate
 
 

@@ -9,13 +9,13 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from splitbrain.impl.client import HTTP_FLAGS, Answered, Client
-from splitbrain.impl.command import Command, Flag, Given, Refused, WrongCommand, pairs, say
+from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, pairs, say
+from splitbrain.impl.commands._client import HTTP_FLAGS, Answered, Client
 
 
 def _of_files(files: Sequence[str]) -> list[Mapping[str, Any]]:
     """Raises Refused."""
-    from splitbrain.impl.config_files import BrokenConfig, read
+    from splitbrain.impl.settings.files import BrokenConfig, read
 
     services: list[Mapping[str, Any]] = []
     for file in files:

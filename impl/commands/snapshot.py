@@ -13,9 +13,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from splitbrain.impl.archive import BrokenArchive, unpack
-from splitbrain.impl.client import HTTP_FLAGS, Client
-from splitbrain.impl.command import FORMAT, Command, Flag, Given, Refused, WrongCommand, say, table
+from splitbrain.impl.commands._base import FORMAT, Command, Flag, Given, Refused, WrongCommand, say, table
+from splitbrain.impl.commands._client import HTTP_FLAGS, Client
+from splitbrain.impl.formats.snapshot_archive import BrokenArchive, unpack
 
 RESTORE_SECONDS = 3600.0
 """A large state takes its time."""

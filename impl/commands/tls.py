@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from splitbrain.impl.command import Command, Flag, Given, Refused, WrongCommand, say
+from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, say
 
 DOMAIN = "#DOMAIN#"
 """In the names of files: the one of -domain."""

@@ -5,11 +5,11 @@ Source: Consul, command/validate.
 
 from __future__ import annotations
 
-from splitbrain.impl.command import Command, Flag, Given, Refused, WrongCommand, complain, say
+from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, complain, say
 
 
 def _validate(given: Given) -> None:
-    from splitbrain.impl.command_line import BrokenConfig, UsageError, load
+    from splitbrain.impl.settings.load import BrokenConfig, UsageError, load
 
     if not given.words:
         raise WrongCommand("Must specify at least one config file or directory")

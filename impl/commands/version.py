@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from splitbrain.impl.command import FORMAT, Command, Given, say
+from splitbrain.impl.commands._base import FORMAT, Command, Given, say
 from splitbrain.impl.version import VERSION
 
 

@@ -12,8 +12,8 @@ import time
 from collections.abc import Sequence
 from typing import Any
 
-from splitbrain.impl.client import HTTP_FLAGS, TRUE, Answered, Client, Silent
-from splitbrain.impl.command import DONE, NOT_DONE, Command, Flag, Given, WrongCommand, complain, say
+from splitbrain.impl.commands._base import DONE, NOT_DONE, Command, Flag, Given, WrongCommand, complain, say
+from splitbrain.impl.commands._client import HTTP_FLAGS, TRUE, Answered, Client, Silent
 from splitbrain.impl.watches.plan import WAIT_SECONDS, Cursor, Plan
 
 

@@ -42,12 +42,12 @@ from dns.rdtypes.IN.AAAA import AAAA
 from dns.rdtypes.IN.SRV import SRV
 
 from splitbrain.impl.config import AgentConfig
-from splitbrain.impl.durations import parse_duration
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Instance, Node
 from splitbrain.impl.features.query.execution import Asked, Execute
+from splitbrain.impl.formats.durations import parse_duration
+from splitbrain.impl.requests import Inquiry, Options, Reply, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
-from splitbrain.impl.server.requests import Inquiry, Options, Reply, RequestFailed
 from splitbrain.impl.server.routing import NO_PATH
 from splitbrain.impl.state import Query
 

@@ -12,8 +12,8 @@ import logging
 from typing import Any, cast
 
 from splitbrain.impl.config import DNS_PORT
-from splitbrain.impl.guests import Guests
 from splitbrain.impl.http.exchange import Agent
+from splitbrain.impl.net.connection_limit import Guests
 from splitbrain.impl.ports import Address, Listener, Ports
 
 IN_PROGRESS_MAX = 1000

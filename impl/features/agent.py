@@ -9,12 +9,12 @@ from collections.abc import Mapping
 from typing import Any
 
 from splitbrain.impl.acl.policy import Access
-from splitbrain.impl.addresses import host_port
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import Response
+from splitbrain.impl.net.addresses import host_port
 from splitbrain.impl.version import VERSION
 
 STATUS = {"alive": 1, "leaving": 2, "left": 3, "failed": 4}

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import msgspec
 
-from splitbrain.impl.durations import format_duration, parse_duration
 from splitbrain.impl.features.feature import Feature
+from splitbrain.impl.formats.durations import format_duration, parse_duration
 from splitbrain.impl.http import body
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.parameters import parse_unsigned

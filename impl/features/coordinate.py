@@ -30,8 +30,8 @@ from splitbrain.impl.http.exchange import Agent, Exchange, Route, worth
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.ports import Ports
+from splitbrain.impl.requests import Inquiry, Options, Order, RequestFailed, Standing
 from splitbrain.impl.server import distances
-from splitbrain.impl.server.requests import Inquiry, Options, Order, RequestFailed, Standing
 from splitbrain.impl.state import Command, Query, Store
 
 SECOND_NS = 1_000_000_000

@@ -5,7 +5,7 @@ from __future__ import annotations
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import Response
-from splitbrain.impl.server.requests import Inquiry, Standing
+from splitbrain.impl.requests import Inquiry, Standing
 
 
 class Datacenters(Inquiry[list[str]], frozen=True, tag="Catalog.ListDatacenters"):

@@ -25,12 +25,12 @@ import msgspec
 from splitbrain.impl import gossip
 from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.features.feature import Feature
+from splitbrain.impl.formats.regexp import pattern
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.parameters import parse_key, parse_options
 from splitbrain.impl.http.response import HttpError, Response
-from splitbrain.impl.patterns import pattern
+from splitbrain.impl.requests import Code, Inquiry, RequestFailed, Standing
 from splitbrain.impl.server.queries import wait_ns
-from splitbrain.impl.server.requests import Code, Inquiry, RequestFailed, Standing
 
 if TYPE_CHECKING:
     from splitbrain.impl.server.local import Local

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.http.exchange import Route
 from splitbrain.impl.ports import Clock
-from splitbrain.impl.server.requests import Inquiry, Order
+from splitbrain.impl.requests import Inquiry, Order
 from splitbrain.impl.state import Command, Query, Schema, Store
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.features.near import nearest_first
 from splitbrain.impl.http.exchange import Exchange, Route, worth
 from splitbrain.impl.http.response import HttpError, Response
-from splitbrain.impl.server.requests import Reply
+from splitbrain.impl.requests import Reply
 from splitbrain.impl.state import Query, Store
 
 STATES = ("any", catalog.PASSING, catalog.WARNING, catalog.CRITICAL)

@@ -20,8 +20,8 @@ from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.gossip import Malformed, TooLarge, keys
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import HttpError, Response
+from splitbrain.impl.requests import DEFAULT, Code, Inquiry, Options, RequestFailed, Standing
 from splitbrain.impl.server.pool import Pool
-from splitbrain.impl.server.requests import DEFAULT, Code, Inquiry, Options, RequestFailed, Standing
 
 REQUEST_BYTES_MAX = 64 * 1024
 RELAY_FACTOR_MAX = 5

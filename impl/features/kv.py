@@ -41,7 +41,7 @@ from splitbrain.impl.features.feature import Feature, Leader
 from splitbrain.impl.http.exchange import Exchange, Route, worth
 from splitbrain.impl.http.parameters import Parameters, parse_key, parse_unsigned, refuse_conflict
 from splitbrain.impl.http.response import Header, HttpError, Response
-from splitbrain.impl.server.requests import RequestFailed
+from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.state import Command, Query, Schema, Store, Unsigned
 
 SECOND_NS = 1_000_000_000

@@ -19,7 +19,7 @@ from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.http.exchange import Exchange, Route, worth
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
-from splitbrain.impl.server.requests import Order, Standing
+from splitbrain.impl.requests import Order, Standing
 from splitbrain.impl.state import Command, Query, Schema, Store, encode_command
 
 KINDS = frozenset(

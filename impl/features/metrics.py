@@ -19,8 +19,8 @@ from typing import Any, NamedTuple
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import TEXT, HttpError, Response
-from splitbrain.impl.monitor import following
-from splitbrain.impl.samples import Sample
+from splitbrain.impl.telemetry.monitor import following
+from splitbrain.impl.telemetry.samples import Sample
 
 LABELS = {"api.http": ("method", "path")}
 """The names of the labels that some samples have."""

@@ -12,13 +12,13 @@ from collections.abc import Sequence
 
 import msgspec
 
-from splitbrain.impl.durations import format_duration
 from splitbrain.impl.features.cluster import cluster
 from splitbrain.impl.features.feature import Feature
+from splitbrain.impl.formats.durations import format_duration
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.raft import ProposalRefused, RemoveServer, Role, TransferRefused
-from splitbrain.impl.server.requests import Code, Order, RequestFailed, Standing
+from splitbrain.impl.requests import Code, Order, RequestFailed, Standing
 
 SECOND_NS = 1_000_000_000
 HEARD_NS = SECOND_NS // 2

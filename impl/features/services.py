@@ -22,11 +22,11 @@ import msgspec
 from splitbrain.impl.acl.authority import Authority
 from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.config import AgentConfig
-from splitbrain.impl.durations import parse_duration
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import CRITICAL, PASSING, WARNING, Service
 from splitbrain.impl.features.content_hash import content_hash
 from splitbrain.impl.features.feature import Feature
+from splitbrain.impl.formats.durations import parse_duration
 from splitbrain.impl.http import body
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.parameters import parse_key

@@ -22,14 +22,14 @@ from typing import Any, Literal
 
 import msgspec
 
-from splitbrain.impl.durations import DURATION_NS_MAX, format_duration, parse_duration
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.feature import Feature, Leader, apply_all
+from splitbrain.impl.formats.durations import DURATION_NS_MAX, format_duration, parse_duration
 from splitbrain.impl.http import body
 from splitbrain.impl.http.exchange import Exchange, Route, worth
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
-from splitbrain.impl.server.requests import Order, RequestFailed, Standing
+from splitbrain.impl.requests import Order, RequestFailed, Standing
 from splitbrain.impl.state import Command, Query, Schema, Store, Unsigned
 
 SECOND_NS = 1_000_000_000

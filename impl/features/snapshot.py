@@ -33,13 +33,13 @@ import msgspec
 from msgspec.structs import force_setattr
 from sortedcontainers import SortedDict
 
-from splitbrain.impl.archive import BrokenArchive, Meta, pack, unpack
 from splitbrain.impl.features import catalog, cluster, kv, sessions
 from splitbrain.impl.features.catalog.rows import GONE, VERSIONS, Version
 from splitbrain.impl.features.feature import Feature, Leader
+from splitbrain.impl.formats.snapshot_archive import BrokenArchive, Meta, pack, unpack
 from splitbrain.impl.http.exchange import Exchange, Route, worth
 from splitbrain.impl.http.response import Response
-from splitbrain.impl.server.requests import Inquiry, Order, Reply, RequestFailed, Standing
+from splitbrain.impl.requests import Inquiry, Order, Reply, RequestFailed, Standing
 from splitbrain.impl.state import Command, GarbledSnapshot, LongCommand, Schema, Store
 from splitbrain.impl.state.machine import read_snapshot
 
@@ -207,7 +207,7 @@ def _refuse_too_deep(table: str, rows: Sequence[Any]) -> None:
 
 def _read(schemas: Sequence[Schema[Any]], state: bytes, ready: _Ready) -> Iterator[None]:
     """All its rows, as if they had been written just now. Raises GarbledSnapshot."""
-    from splitbrain.impl.features.wholeness import contradiction  # which knows all features
+    from splitbrain.impl.features.integrity import contradiction  # which knows all features
 
     keys = {schema.name: schema.key for schema in schemas}
     stamps = {

@@ -5,11 +5,11 @@ Source: Consul, agent/status_endpoint.go.
 
 from __future__ import annotations
 
-from splitbrain.impl.addresses import host_port
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import Response
-from splitbrain.impl.server.requests import Inquiry, Standing
+from splitbrain.impl.net.addresses import host_port
+from splitbrain.impl.requests import Inquiry, Standing
 
 
 class Leader(Inquiry[str], frozen=True, tag="Status.Leader"):

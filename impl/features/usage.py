@@ -14,7 +14,7 @@ from splitbrain.impl.features.catalog.rows import ALL_SERVICES, SERVICES, versio
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.http.exchange import Exchange, Route, worth
 from splitbrain.impl.http.response import Response
-from splitbrain.impl.server.requests import Inquiry, Options, RequestFailed, Standing
+from splitbrain.impl.requests import Inquiry, Options, RequestFailed, Standing
 from splitbrain.impl.state import Query, Store
 
 NATIVE = "connect-native"

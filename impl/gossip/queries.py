@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 import msgpack
 
-from splitbrain.impl.patterns import pattern
+from splitbrain.impl.formats.regexp import pattern
 
 from . import wire
 from .effects import Address, Query

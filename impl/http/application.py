@@ -21,7 +21,7 @@ from splitbrain.impl.features import ROUTES
 from splitbrain.impl.http import enterprise
 from splitbrain.impl.http.exchange import Agent, Exchange, Route
 from splitbrain.impl.http.response import TEXT, ClientGone, HttpError, Response
-from splitbrain.impl.server.requests import Code, RequestFailed
+from splitbrain.impl.requests import Code, RequestFailed
 
 Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
 

@@ -20,9 +20,9 @@ from splitbrain.impl.gossip import Coordinate, Member
 from splitbrain.impl.http.filter import wanted
 from splitbrain.impl.http.parameters import Parameters, parse_options, parse_parameters
 from splitbrain.impl.http.response import JSON, ClientGone, Header, HttpError, Response
-from splitbrain.impl.samples import Samples
-from splitbrain.impl.server.requests import Inquiry, Options, Order, Reply, Request
+from splitbrain.impl.requests import Inquiry, Options, Order, Reply, Request
 from splitbrain.impl.state import Command, Query
+from splitbrain.impl.telemetry.samples import Samples
 from splitbrain.impl.tls.settings import Contexts
 
 if TYPE_CHECKING:

@@ -15,8 +15,8 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any
 
+from splitbrain.impl.formats.regexp import pattern
 from splitbrain.impl.http.response import HttpError
-from splitbrain.impl.patterns import pattern
 
 Wanted = Callable[[Mapping[str, Any]], bool]
 

@@ -18,9 +18,9 @@ from types import MappingProxyType
 from typing import TypeVar
 from urllib.parse import parse_qsl, unquote_to_bytes, urlencode
 
-from splitbrain.impl.durations import parse_duration
+from splitbrain.impl.formats.durations import parse_duration
 from splitbrain.impl.http.response import HttpError
-from splitbrain.impl.server.requests import Consistency, Options
+from splitbrain.impl.requests import Consistency, Options
 
 Parameters = Mapping[str, str]
 

@@ -16,11 +16,11 @@ from uvicorn.config import Config
 from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.server import ServerState
 
-from splitbrain.impl.addresses import UNIX
 from splitbrain.impl.config import HttpConfig
-from splitbrain.impl.guests import Guests
 from splitbrain.impl.http.application import Application
 from splitbrain.impl.http.exchange import Agent
+from splitbrain.impl.net.addresses import UNIX
+from splitbrain.impl.net.connection_limit import Guests
 from splitbrain.impl.ports import Listener, Ports
 from splitbrain.impl.tls.stream import Session, TlsProtocol
 

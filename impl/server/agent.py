@@ -15,17 +15,17 @@ from typing import TypeVar
 from uuid import UUID
 
 from splitbrain.impl.acl.authority import UNLIMITED, Authority
-from splitbrain.impl.addresses import host_port
 from splitbrain.impl.config import AgentConfig, parse_address
 from splitbrain.impl.features import COMMANDS, DUTIES, TABLES
 from splitbrain.impl.features.cluster import CLUSTER, cluster
 from splitbrain.impl.features.coordinate import keep_telling
 from splitbrain.impl.features.events import Heard
 from splitbrain.impl.gossip import Coordinate, Gossip, Member, UserEvent
+from splitbrain.impl.net.addresses import host_port
 from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.raft import Config as RaftConfig
 from splitbrain.impl.raft import Raft
-from splitbrain.impl.samples import Samples
+from splitbrain.impl.requests import DEFAULT, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server import telemetry
 from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.server.bootstrap import Founder
@@ -40,7 +40,6 @@ from splitbrain.impl.server.membership import Membership
 from splitbrain.impl.server.pool import Pool
 from splitbrain.impl.server.rate_limits import RateLimits
 from splitbrain.impl.server.recovery import recover
-from splitbrain.impl.server.requests import DEFAULT, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.routing import Router
 from splitbrain.impl.server.rpc_tls import RpcNetwork
 from splitbrain.impl.server.server_port import BETWEEN_SERVERS, ServerPort
@@ -48,6 +47,7 @@ from splitbrain.impl.server.servers import ServerList, lan_tags, objections, ser
 from splitbrain.impl.server.wan import Wan
 from splitbrain.impl.state import StateMachine
 from splitbrain.impl.storage import Storage
+from splitbrain.impl.telemetry.samples import Samples
 from splitbrain.impl.tls.settings import Contexts
 
 Result = TypeVar("Result")

@@ -23,8 +23,8 @@ import msgspec
 
 from splitbrain.impl.ports import Address, Disk, Ports
 from splitbrain.impl.raft import Configuration, Server
+from splitbrain.impl.requests import Inquiry, RequestFailed, Standing
 from splitbrain.impl.server.driver import Driver
-from splitbrain.impl.server.requests import Inquiry, RequestFailed, Standing
 from splitbrain.impl.server.rpc import ConnectionLost, Unreachable
 from splitbrain.impl.server.servers import ServerInfo
 

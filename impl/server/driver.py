@@ -45,9 +45,9 @@ from splitbrain.impl.raft import (
     Role,
     Snapshot,
 )
-from splitbrain.impl.samples import Sample
 from splitbrain.impl.state import StateMachine
 from splitbrain.impl.storage import Storage, StorageError
+from splitbrain.impl.telemetry.samples import Sample
 
 if TYPE_CHECKING:
     from splitbrain.impl.features.near import Place

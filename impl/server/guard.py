@@ -31,7 +31,7 @@ from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import txn
 from splitbrain.impl.features.acl import permissions, visibility
 from splitbrain.impl.features.acl.changes import Link, PutFirstToken, PutPolicy, PutToken, RemoveTokens
-from splitbrain.impl.features.acl.orders import ORDERS, SetToken
+from splitbrain.impl.features.acl.leader_requests import ORDERS, SetToken
 from splitbrain.impl.features.acl.queries import QUERIES, Identity, ResolveToken, identify, is_bootstrapped
 from splitbrain.impl.features.acl.rows import (
     ANONYMOUS_SECRET,
@@ -48,8 +48,8 @@ from splitbrain.impl.features.feature import Leader
 from splitbrain.impl.features.query.execution import FindHere
 from splitbrain.impl.features.query.rows import resolve
 from splitbrain.impl.ports import Ports
+from splitbrain.impl.requests import Code, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
-from splitbrain.impl.server.requests import Code, Options, Reply, Request, RequestFailed
 from splitbrain.impl.state import Command, Query, Store
 
 AUTHORITIES_MAX = 1024

@@ -7,8 +7,8 @@ import logging
 import socket
 from collections.abc import Iterable, Sequence
 
-from splitbrain.impl.addresses import host_port
 from splitbrain.impl.config import is_ip, parse_address
+from splitbrain.impl.net.addresses import host_port
 from splitbrain.impl.ports import Address, Clock
 from splitbrain.impl.server.pool import Pool
 

@@ -23,14 +23,14 @@ from typing import Any, TypeVar
 import msgspec
 
 from splitbrain.impl.config import AgentConfig
-from splitbrain.impl.durations import format_duration
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Check, Service
+from splitbrain.impl.formats.durations import format_duration
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.ports import Ports
+from splitbrain.impl.requests import Code, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.server.probes import Judge, Probe, ask
-from splitbrain.impl.server.requests import Code, Options, Reply, Request, RequestFailed
 from splitbrain.impl.state import StateError
 
 FILE = "services"

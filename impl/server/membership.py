@@ -27,10 +27,10 @@ from splitbrain.impl.raft import (
     ProposalRefused,
     Role,
 )
+from splitbrain.impl.requests import Identity, Inquiry, RequestFailed, Standing
 from splitbrain.impl.server.bootstrap import TURN_NS, Founder
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.reconciling import Known, Newcomer, Probation, wanted_change
-from splitbrain.impl.server.requests import Identity, Inquiry, RequestFailed, Standing
 from splitbrain.impl.server.routing import Router
 from splitbrain.impl.server.rpc import ConnectionLost, Unreachable
 from splitbrain.impl.server.servers import ServerInfo, server_info

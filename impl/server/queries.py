@@ -12,8 +12,8 @@ from typing import Any, Protocol, TypeVar
 import msgspec
 
 from splitbrain.impl.ports import Ports
+from splitbrain.impl.requests import Options, Reply, Request
 from splitbrain.impl.server.driver import Driver
-from splitbrain.impl.server.requests import Options, Reply, Request
 from splitbrain.impl.state import Query, Store
 
 SECOND_NS = 1_000_000_000

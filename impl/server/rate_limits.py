@@ -14,7 +14,7 @@ from typing import Any
 from splitbrain.impl.config import RateLimitConfig
 from splitbrain.impl.ports import Clock
 from splitbrain.impl.raft import Role
-from splitbrain.impl.server.requests import CHANGES, Code, Request, RequestFailed
+from splitbrain.impl.requests import CHANGES, Code, Request, RequestFailed
 from splitbrain.impl.server.rpc import TOO_MANY_CALLS
 
 RETRY_ELSEWHERE = "rate limit exceeded, try again later or against a different server"

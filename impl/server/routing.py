@@ -40,14 +40,7 @@ from splitbrain.impl.features.cluster import cluster
 from splitbrain.impl.gossip import Gossip
 from splitbrain.impl.ports import Address, Disk, Ports
 from splitbrain.impl.raft import NotLeader, ProposalRefused, Raft
-from splitbrain.impl.samples import Samples
-from splitbrain.impl.server.bootstrap import Founder
-from splitbrain.impl.server.distances import nearest
-from splitbrain.impl.server.driver import Driver, LeadershipLost
-from splitbrain.impl.server.guard import Guard
-from splitbrain.impl.server.pool import Pool
-from splitbrain.impl.server.queries import Queries, after_waiting, wait_ns_max
-from splitbrain.impl.server.requests import (
+from splitbrain.impl.requests import (
     DEFAULT,
     Code,
     Identity,
@@ -58,10 +51,17 @@ from splitbrain.impl.server.requests import (
     RequestFailed,
     has_effect,
 )
+from splitbrain.impl.server.bootstrap import Founder
+from splitbrain.impl.server.distances import nearest
+from splitbrain.impl.server.driver import Driver, LeadershipLost
+from splitbrain.impl.server.guard import Guard
+from splitbrain.impl.server.pool import Pool
+from splitbrain.impl.server.queries import Queries, after_waiting, wait_ns_max
 from splitbrain.impl.server.rpc import Clients, ConnectionLost, Unreachable
 from splitbrain.impl.server.servers import ServerInfo, ServerList
 from splitbrain.impl.server.wan import Wan
 from splitbrain.impl.state import Command, Query, encode_command
+from splitbrain.impl.telemetry.samples import Samples
 
 NO_LEADER = "No cluster leader"
 NO_SERVERS = "No known Consul servers"

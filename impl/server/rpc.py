@@ -22,9 +22,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.impl.ports import Address, Ports, Timer
-from splitbrain.impl.remembered import Remembered
-from splitbrain.impl.server.frames import FRAME_BYTES_MAX, GARBLED, RPC, Frames
-from splitbrain.impl.server.requests import (
+from splitbrain.impl.requests import (
     Code,
     Options,
     Reply,
@@ -34,6 +32,8 @@ from splitbrain.impl.server.requests import (
     has_effect,
     has_lasting_result,
 )
+from splitbrain.impl.server.frames import FRAME_BYTES_MAX, GARBLED, RPC, Frames
+from splitbrain.impl.state.result_cache import Remembered
 
 CONNECT_TIMEOUT_NS = 1_000_000_000
 

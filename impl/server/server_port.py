@@ -10,7 +10,7 @@ from typing import cast
 
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import COMMANDS, QUERIES
-from splitbrain.impl.guests import Guests
+from splitbrain.impl.net.connection_limit import Guests
 from splitbrain.impl.ports import Listener, Ports, Timer
 from splitbrain.impl.raft import decode_message
 from splitbrain.impl.raft.membership import ERA, recoveries

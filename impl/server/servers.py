@@ -10,9 +10,9 @@ import random
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
-from splitbrain.impl.addresses import host_port
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.gossip import Member
+from splitbrain.impl.net.addresses import host_port
 from splitbrain.impl.ports import Address
 from splitbrain.impl.version import VERSION
 

@@ -20,10 +20,10 @@ from splitbrain.impl import gossip
 from splitbrain.impl.features import catalog, kv, sessions
 from splitbrain.impl.features.events import Fire
 from splitbrain.impl.program import AgentFactory
+from splitbrain.impl.requests import DEFAULT, Options, Reply, Request
 from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.leadership import Leadership
-from splitbrain.impl.server.requests import DEFAULT, Options, Reply, Request
 from splitbrain.impl.state import Command, StateMachine, encode_command
 
 

@@ -19,7 +19,7 @@ from typing import Any, Generic, TypeVar
 
 from sortedcontainers import SortedDict
 
-from splitbrain.impl.remembered import Remembered
+from splitbrain.impl.state.result_cache import Remembered
 from splitbrain.impl.state.watches import Watch, Watches
 
 Row = TypeVar("Row")

@@ -6,7 +6,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from splitbrain.impl.durations import parse_duration
+from splitbrain.impl.formats.durations import parse_duration
 from splitbrain.impl.watches.plan import Plan
 
 

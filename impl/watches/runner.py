@@ -15,13 +15,13 @@ from typing import Any
 from urllib.parse import quote, urlencode
 
 from splitbrain.impl.config import SECOND_NS
-from splitbrain.impl.durations import parse_duration
 from splitbrain.impl.features.catalog import PASSING
+from splitbrain.impl.formats.durations import parse_duration
 from splitbrain.impl.http.application import Application
 from splitbrain.impl.http.exchange import Agent
 from splitbrain.impl.ports import Ports
+from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server import probes
-from splitbrain.impl.server.requests import RequestFailed
 from splitbrain.impl.watches.config import HttpHandler, Watch
 from splitbrain.impl.watches.plan import Cursor
 

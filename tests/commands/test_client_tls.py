@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.impl.client import _tls
+from splitbrain.impl.commands._client import _tls
 from tests.server.test_tls import Authority
 
 

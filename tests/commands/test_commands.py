@@ -212,8 +212,8 @@ def test_a_token_is_sent_from_where_it_is(
     place: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, typed: Any
 ) -> None:
     """What is said on the command line comes first."""
-    from splitbrain.impl.client import CLIENT_FLAGS, Client
-    from splitbrain.impl.command import Command
+    from splitbrain.impl.commands._base import Command
+    from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
     file = tmp_path / "token"
     file.write_text("of the file\n")

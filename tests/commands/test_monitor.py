@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from splitbrain.impl.monitor import LINES_MAX, following
+from splitbrain.impl.telemetry.monitor import LINES_MAX, following
 
 
 class Shown(logging.Handler):

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.impl.command_line import BrokenConfig, load
+from splitbrain.impl.settings.load import BrokenConfig, load
 from tests.server.test_tls import Authority
 
 TOKEN = "a-secret-token"

@@ -23,7 +23,7 @@ from splitbrain.impl.features.coordinate import Write
 from splitbrain.impl.features.near import Place
 from splitbrain.impl.features.query.rows import Dns, PreparedQuery, Put, Wanted
 from splitbrain.impl.gossip import Coordinate
-from splitbrain.impl.server.requests import DEFAULT
+from splitbrain.impl.requests import DEFAULT
 from tests.http.conftest import FakeAgent
 
 

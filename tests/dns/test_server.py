@@ -15,7 +15,7 @@ import pytest
 
 from splitbrain.impl.config import DNS_PORT, DnsConfig
 from splitbrain.impl.dns.server import serve
-from splitbrain.impl.system import SystemNetwork
+from splitbrain.impl.real_ports import SystemNetwork
 from tests.http.conftest import FakeAgent
 
 HOST = f"127.98.{os.getpid() // 250 % 250}.{1 + os.getpid() % 250}"

@@ -16,10 +16,10 @@ import pytest
 
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.gossip import LOCAL, Gossip
+from splitbrain.impl.real_ports import SystemDisk, system_ports
 from splitbrain.impl.server.keyring import PoolKeys
 from splitbrain.impl.server.pool import Pool
 from splitbrain.impl.server.servers import lan_tags
-from splitbrain.impl.system import SystemDisk, system_ports
 from tests.server.conftest import eventually
 
 CONSUL = shutil.which("consul")

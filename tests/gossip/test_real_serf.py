@@ -18,9 +18,9 @@ import pytest
 
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.gossip import LOCAL, Gossip, LeaveFinished, MemberChanged, UserEvent, keys
+from splitbrain.impl.real_ports import SystemDisk, system_ports
 from splitbrain.impl.server.keyring import PoolKeys
 from splitbrain.impl.server.pool import Pool
-from splitbrain.impl.system import SystemDisk, system_ports
 
 SERF = shutil.which("serf")
 

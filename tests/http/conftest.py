@@ -19,19 +19,11 @@ from splitbrain.impl.gossip import LAN, Coordinate, Gossip, Member
 from splitbrain.impl.http.application import Application
 from splitbrain.impl.ports import Address
 from splitbrain.impl.raft import Configuration, Server
-from splitbrain.impl.samples import Samples
+from splitbrain.impl.requests import DEFAULT, Code, Identity, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.server.driver import Observers
-from splitbrain.impl.server.requests import (
-    DEFAULT,
-    Code,
-    Identity,
-    Options,
-    Reply,
-    Request,
-    RequestFailed,
-)
 from splitbrain.impl.state import Command, Query, encode_command
+from splitbrain.impl.telemetry.samples import Samples
 from splitbrain.impl.tls.settings import Contexts
 from tests import states
 

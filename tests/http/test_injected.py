@@ -12,7 +12,7 @@ import pytest
 from splitbrain.impl.http import server as http_server
 from splitbrain.impl.http.server import HEAD_BYTES_MAX, serve
 from splitbrain.impl.ports import Address, Ports
-from splitbrain.impl.system import SystemClock
+from splitbrain.impl.real_ports import SystemClock
 
 
 class Wire(asyncio.Transport):

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from splitbrain.impl.features.kv import Get
 from splitbrain.impl.http.parameters import parse_options, parse_parameters
-from splitbrain.impl.server.requests import Options
+from splitbrain.impl.requests import Options
 
 
 def test_a_value_comes_back_in_base64_with_its_indexes(api: Any) -> None:

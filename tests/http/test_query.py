@@ -16,7 +16,7 @@ from splitbrain.impl.features.near import Place
 from splitbrain.impl.features.query.execution import Asked, Execute, FindThere
 from splitbrain.impl.features.sessions import Create, Destroy, Session
 from splitbrain.impl.gossip import Coordinate
-from splitbrain.impl.server.requests import DEFAULT, Options, Reply, Request, RequestFailed
+from splitbrain.impl.requests import DEFAULT, Options, Reply, Request, RequestFailed
 from tests.http.conftest import Api, FakeAgent
 
 

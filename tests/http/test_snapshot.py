@@ -12,11 +12,11 @@ from typing import Any, cast
 
 import pytest
 
-from splitbrain.impl.archive import BrokenArchive, Meta, pack, unpack
 from splitbrain.impl.features import snapshot
 from splitbrain.impl.features.catalog import NODES
 from splitbrain.impl.features.kv import PAIRS
-from splitbrain.impl.server.requests import Code, RequestFailed
+from splitbrain.impl.formats.snapshot_archive import BrokenArchive, Meta, pack, unpack
+from splitbrain.impl.requests import Code, RequestFailed
 from splitbrain.impl.state import encode_command
 from tests import states
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from splitbrain.impl.features.txn import Operation, Read, Transaction
-from splitbrain.impl.server.requests import Options
+from splitbrain.impl.requests import Options
 
 
 def txn(api: Any, *operations: dict[str, Any], query: str = "") -> Any:

@@ -21,9 +21,9 @@ from splitbrain.impl.gossip import LOCAL
 from splitbrain.impl.ports import Address, Listener, Ports
 from splitbrain.impl.raft import Config as RaftConfig
 from splitbrain.impl.raft import Raft, Role
+from splitbrain.impl.real_ports import SystemDisk, SystemNetwork, system_ports
+from splitbrain.impl.requests import Code, Options, Reply, RequestFailed
 from splitbrain.impl.server.agent import Agent
-from splitbrain.impl.server.requests import Code, Options, Reply, RequestFailed
-from splitbrain.impl.system import SystemDisk, SystemNetwork, system_ports
 from tests.addresses import subnet
 
 MILLISECOND_NS = 1_000_000

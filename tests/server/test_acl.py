@@ -11,11 +11,10 @@ import pytest
 
 from splitbrain.impl.acl.config import AclConfig, Secrets
 from splitbrain.impl.acl.policy import Access
-from splitbrain.impl.command_line import load
 from splitbrain.impl.features import catalog, kv, mesh, txn
 from splitbrain.impl.features.acl import endpoints
 from splitbrain.impl.features.acl.changes import Link, PutToken
-from splitbrain.impl.features.acl.orders import (
+from splitbrain.impl.features.acl.leader_requests import (
     RESET_FILE,
     BootstrapTokens,
     DeleteToken,
@@ -25,7 +24,8 @@ from splitbrain.impl.features.acl.orders import (
 from splitbrain.impl.features.acl.rows import TOKENS, Policy, Token
 from splitbrain.impl.features.query.execution import Asked, FindHere
 from splitbrain.impl.features.query.rows import PreparedQuery, Put, Wanted
-from splitbrain.impl.server.requests import Code, Options, RequestFailed
+from splitbrain.impl.requests import Code, Options, RequestFailed
+from splitbrain.impl.settings.load import load
 from tests.http.conftest import Api
 from tests.server.conftest import Cluster, ClusterFactory, Node
 

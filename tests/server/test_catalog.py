@@ -14,8 +14,8 @@ from splitbrain.impl.features.catalog.members import difference
 from splitbrain.impl.features.kv import Acquire
 from splitbrain.impl.features.sessions import ENDING, SESSIONS, Create, List, Renew, Session, end_expired
 from splitbrain.impl.gossip import Member
+from splitbrain.impl.requests import Options, RequestFailed
 from splitbrain.impl.server.driver import Observers
-from splitbrain.impl.server.requests import Options, RequestFailed
 from tests import states
 
 pytestmark = pytest.mark.anyio

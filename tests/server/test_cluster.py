@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from splitbrain.impl.features.kv import PAIRS
-from splitbrain.impl.server.requests import RequestFailed
+from splitbrain.impl.requests import RequestFailed
 
 pytestmark = pytest.mark.anyio
 

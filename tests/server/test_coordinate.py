@@ -13,8 +13,8 @@ from splitbrain.impl.features.coordinate import WAITING_MAX, Get, Tell
 from splitbrain.impl.features.near import Place
 from splitbrain.impl.gossip import Coordinate, Member
 from splitbrain.impl.gossip.config import MILLISECOND, SECOND
+from splitbrain.impl.requests import Options, RequestFailed
 from splitbrain.impl.server.distances import nearest, servers
-from splitbrain.impl.server.requests import Options, RequestFailed
 
 
 @pytest.mark.anyio

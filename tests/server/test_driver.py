@@ -30,10 +30,10 @@ from splitbrain.impl.raft import (
     Server,
     VoteReply,
 )
+from splitbrain.impl.real_ports import SystemClock
 from splitbrain.impl.server.driver import APPLIED_BYTES_AT_ONCE, SNAPSHOT_TURN_NS, Driver, until_turn_ns
 from splitbrain.impl.state import StateMachine, encode_command
 from splitbrain.impl.storage import DiskFailed, Storage
-from splitbrain.impl.system import SystemClock
 from tests import states
 
 pytestmark = pytest.mark.anyio

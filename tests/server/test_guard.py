@@ -13,10 +13,10 @@ from splitbrain.impl.acl.config import AclConfig, DownPolicy
 from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features.acl.queries import Identity
+from splitbrain.impl.real_ports import SystemDisk
+from splitbrain.impl.requests import Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.server.guard import Guard
-from splitbrain.impl.server.requests import Options, Reply, Request, RequestFailed
-from splitbrain.impl.system import SystemDisk
 
 pytestmark = pytest.mark.anyio
 

@@ -10,9 +10,9 @@ import pytest
 from hostile.sandbox import Sandbox
 from hostile.targets import HTTP, LAN, LOCKED, request
 
-from splitbrain.impl.command_line import BrokenConfig, load
 from splitbrain.impl.gossip import wire
 from splitbrain.impl.server.pool import EXCHANGES_MAX
+from splitbrain.impl.settings.load import BrokenConfig, load
 from tests.server.test_tls import Authority
 
 TOKEN = LOCKED["acl"].tokens.initial_management

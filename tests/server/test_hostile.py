@@ -18,10 +18,10 @@ from splitbrain.impl.features.txn import Operation, Transaction
 from splitbrain.impl.gossip import wire
 from splitbrain.impl.raft import AppendEntries, Configuration, Server, encode_message
 from splitbrain.impl.raft.messages import VoteReply
+from splitbrain.impl.requests import DEFAULT, Code, RequestFailed
 from splitbrain.impl.server import rpc, server_port
 from splitbrain.impl.server.bootstrap import Ballot, Begin, Promise
 from splitbrain.impl.server.frames import RAFT, RPC, Frames
-from splitbrain.impl.server.requests import DEFAULT, Code, RequestFailed
 from splitbrain.impl.server.server_port import TERM_STEP_MAX
 
 pytestmark = pytest.mark.anyio

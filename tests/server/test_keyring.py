@@ -12,12 +12,12 @@ from typing import Any, cast
 
 import pytest
 
-from splitbrain.impl.command_line import BrokenConfig
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.gossip import keys
 from splitbrain.impl.ports import Address, Listener, Ports
+from splitbrain.impl.real_ports import SystemDisk, system_ports
 from splitbrain.impl.server.keyring import FILES, PoolKeys
-from splitbrain.impl.system import SystemDisk, system_ports
+from splitbrain.impl.settings.load import BrokenConfig
 from tests.http.conftest import Api
 from tests.server.conftest import Node
 

@@ -10,9 +10,9 @@ import pytest
 
 from splitbrain.impl.features.feature import Leader
 from splitbrain.impl.raft import Role
+from splitbrain.impl.real_ports import SystemClock
 from splitbrain.impl.server.driver import Observers
 from splitbrain.impl.server.leadership import Leadership
-from splitbrain.impl.system import SystemClock
 
 pytestmark = pytest.mark.anyio
 

@@ -12,10 +12,10 @@ import pytest
 
 from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.raft import Message, TimeoutNow, decode_message
+from splitbrain.impl.real_ports import SystemDisk, SystemNetwork, system_ports
 from splitbrain.impl.server import links as links_module
 from splitbrain.impl.server.frames import RAFT, Frames
 from splitbrain.impl.server.links import UNSENT_BYTES_MAX, WAITING_MAX, Links
-from splitbrain.impl.system import SystemDisk, SystemNetwork, system_ports
 
 pytestmark = pytest.mark.anyio
 

@@ -24,8 +24,8 @@ from splitbrain.impl.features.operator import (
 )
 from splitbrain.impl.gossip import serf_messages, wire
 from splitbrain.impl.raft import Raft, Role
+from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server import membership
-from splitbrain.impl.server.requests import RequestFailed
 
 pytestmark = pytest.mark.anyio
 

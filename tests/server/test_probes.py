@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from splitbrain.impl.ports import Ports
+from splitbrain.impl.real_ports import SystemDisk, system_ports
 from splitbrain.impl.server.probes import Probe, ask
-from splitbrain.impl.system import SystemDisk, system_ports
 
 pytestmark = pytest.mark.anyio
 

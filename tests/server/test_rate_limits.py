@@ -11,12 +11,12 @@ from hostile.sandbox import Sandbox
 from hostile.targets import request
 
 from splitbrain.impl.acl.config import AclConfig
-from splitbrain.impl.command_line import load
 from splitbrain.impl.config import RateLimitConfig
 from splitbrain.impl.features import COMMANDS, QUERIES, keyring
+from splitbrain.impl.requests import Code, RequestFailed
 from splitbrain.impl.server.rate_limits import EXEMPT
-from splitbrain.impl.server.requests import Code, RequestFailed
 from splitbrain.impl.server.server_port import BETWEEN_SERVERS
+from splitbrain.impl.settings.load import load
 
 
 @pytest.fixture

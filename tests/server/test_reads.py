@@ -11,8 +11,8 @@ import pytest
 
 from splitbrain.impl.features.kv import PAIRS
 from splitbrain.impl.features.txn import Failed, Operation, Outcome, Read, Transaction
-from splitbrain.impl.server.requests import Options, RequestFailed
-from splitbrain.impl.system import SystemClock
+from splitbrain.impl.real_ports import SystemClock
+from splitbrain.impl.requests import Options, RequestFailed
 
 pytestmark = pytest.mark.anyio
 

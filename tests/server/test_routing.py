@@ -12,9 +12,9 @@ from splitbrain.harness.systems.consul_client import checked
 from splitbrain.harness.systems.http import Answer
 from splitbrain.impl.features.kv import PAIRS, Get, Set
 from splitbrain.impl.features.status import Leader, Peers
+from splitbrain.impl.requests import DEFAULT, Code, Options, Reply, RequestFailed
 from splitbrain.impl.server import rpc
 from splitbrain.impl.server.queries import Queries
-from splitbrain.impl.server.requests import DEFAULT, Code, Options, Reply, RequestFailed
 from splitbrain.impl.state import Query
 
 pytestmark = pytest.mark.anyio

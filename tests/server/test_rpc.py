@@ -14,13 +14,13 @@ import msgspec
 import pytest
 
 from splitbrain.impl.ports import Address, Ports
+from splitbrain.impl.real_ports import SystemDisk, SystemNetwork, system_ports
+from splitbrain.impl.requests import DEFAULT, Code, Inquiry, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server import rpc
 from splitbrain.impl.server.frames import RPC, Frames
-from splitbrain.impl.server.requests import DEFAULT, Code, Inquiry, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.rpc import Clients, ConnectionLost, Servant, Unreachable
 from splitbrain.impl.state import Command
 from splitbrain.impl.state.requests import decoder_of
-from splitbrain.impl.system import SystemDisk, SystemNetwork, system_ports
 
 pytestmark = pytest.mark.anyio
 

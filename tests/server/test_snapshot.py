@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from splitbrain.impl.archive import Meta, pack
 from splitbrain.impl.features import catalog, snapshot
 from splitbrain.impl.features.catalog.queries import ListNodes
 from splitbrain.impl.features.kv import Set
-from splitbrain.impl.server.requests import RequestFailed
+from splitbrain.impl.formats.snapshot_archive import Meta, pack
+from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.state import Command, encode_command
 from tests import states
 

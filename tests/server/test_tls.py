@@ -13,13 +13,13 @@ import pytest
 from hostile.sandbox import Sandbox
 
 from splitbrain.impl.config import HttpConfig
-from splitbrain.impl.config_files import checked
 from splitbrain.impl.http.server import serve
 from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.raft import Configuration, Server
+from splitbrain.impl.real_ports import system_ports
+from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server.bootstrap import Begin
-from splitbrain.impl.server.requests import RequestFailed
-from splitbrain.impl.system import system_ports
+from splitbrain.impl.settings.files import checked
 from splitbrain.impl.tls.certificates import Pair, make_authority, make_certificate
 from splitbrain.impl.tls.settings import BrokenTls, Contexts, Door, TlsConfig, read
 from tests.server.conftest import Node

@@ -21,7 +21,7 @@ from splitbrain.harness.systems.consul_client import checked
 from splitbrain.harness.systems.http import Answer
 from splitbrain.impl.dns.answers import respond
 from splitbrain.impl.features.acl.changes import Link
-from splitbrain.impl.features.acl.orders import DeleteToken, SetToken
+from splitbrain.impl.features.acl.leader_requests import DeleteToken, SetToken
 from splitbrain.impl.features.acl.queries import ReadOwnToken
 from splitbrain.impl.features.acl.rows import MANAGEMENT_ID, Token
 from splitbrain.impl.features.catalog import Node as CatalogNode
@@ -33,8 +33,8 @@ from splitbrain.impl.features.keyring import KeyringOperation
 from splitbrain.impl.features.kv import PAIRS, Get, Set
 from splitbrain.impl.features.query.rows import Failover, PreparedQuery, Put, Wanted
 from splitbrain.impl.gossip import keys
+from splitbrain.impl.requests import Code, Options, Reply, RequestFailed
 from splitbrain.impl.server import rpc
-from splitbrain.impl.server.requests import Code, Options, Reply, RequestFailed
 from splitbrain.impl.server.routing import _Silent
 from tests.http.conftest import Api
 from tests.server.conftest import QUICK_GOSSIP, Cluster, Node, QuickRaft, Switch, eventually

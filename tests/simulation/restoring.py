@@ -18,8 +18,8 @@ from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.proconsul import HTTP_PORT, Proconsul
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster
-from splitbrain.impl.archive import Meta, pack
 from splitbrain.impl.features.kv import Set
+from splitbrain.impl.formats.snapshot_archive import Meta, pack
 from splitbrain.impl.state import encode_command
 from splitbrain.workloads.register import Operations, Register, _Slot
 from tests import states

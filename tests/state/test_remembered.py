@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from splitbrain.impl.remembered import Remembered
+from splitbrain.impl.state.result_cache import Remembered
 
 
 def test_an_answer_is_made_anew_for_another_version_or_if_others_were_asked_for_since() -> None:

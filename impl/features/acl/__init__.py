@@ -8,7 +8,7 @@ adds a request adds a line there; without one it is for those who manage access.
 of an agent itself. `impl.server.guard` holds requests against them, and `impl.acl` knows what policies mean.
 """
 
-from splitbrain.impl.features.acl import changes, orders, queries
+from splitbrain.impl.features.acl import changes, leader_requests, queries
 from splitbrain.impl.features.acl.api import ROUTES
 from splitbrain.impl.features.acl.endpoints import guarded
 from splitbrain.impl.features.acl.rows import TABLES
@@ -18,7 +18,7 @@ __all__ = ["FEATURE", "guarded"]
 
 FEATURE = Feature(
     tables=TABLES,
-    queries=(*queries.QUERIES, *orders.ORDERS),
+    queries=(*queries.QUERIES, *leader_requests.ORDERS),
     commands=changes.COMMANDS,
     routes=ROUTES,
 )

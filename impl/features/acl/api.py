@@ -13,8 +13,15 @@ from typing import Any, NoReturn, TypeVar
 
 import msgspec
 
-from splitbrain.impl.features.acl import orders, queries
-from splitbrain.impl.features.acl.given import GivenBootstrap, GivenPolicy, GivenRole, GivenToken
+from splitbrain.impl.features.acl import leader_requests, queries
+from splitbrain.impl.features.acl.request_bodies import GivenBootstrap, GivenPolicy, GivenRole, GivenToken
+from splitbrain.impl.features.acl.responses import (
+    policy_json,
+    policy_stub_json,
+    role_json,
+    synthetic,
+    token_json,
+)
 from splitbrain.impl.features.acl.rows import (
     HIDDEN,
     NodeIdentity,
@@ -25,19 +32,12 @@ from splitbrain.impl.features.acl.rows import (
     Token,
     TokenView,
 )
-from splitbrain.impl.features.acl.shown import (
-    policy_json,
-    policy_stub_json,
-    role_json,
-    synthetic,
-    token_json,
-)
+from splitbrain.impl.formats.timestamps import NEVER
 from splitbrain.impl.http import body
 from splitbrain.impl.http.exchange import Exchange, Route, worth
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
-from splitbrain.impl.server.requests import Code, RequestFailed
-from splitbrain.impl.timestamps import NEVER
+from splitbrain.impl.requests import Code, RequestFailed
 
 NOT_FOUND = "ACL not found"
 
@@ -60,7 +60,7 @@ async def _bootstrap(exchange: Exchange) -> Response:
     if exchange.content_length():
         given = await _read(exchange, GivenBootstrap, "Request")
     new_id = exchange.agent.new_id
-    order = orders.BootstrapTokens(new_id(), given.bootstrap_secret or new_id())
+    order = leader_requests.BootstrapTokens(new_id(), given.bootstrap_secret or new_id())
     try:
         made = (await exchange.ask(order, at_once=True)).result
     except RequestFailed as error:
@@ -92,7 +92,7 @@ async def _set_token(exchange: Exchange, given: GivenToken, accessor: str, *, is
         raise RequestFailed("Changing a token's SecretID is not permitted")
     secret = given.secret_id or (exchange.agent.new_id() if is_new else "")
     token = given.row(accessor, secret)
-    order = orders.SetToken(token, given.policies, given.roles, given.ttl_ns, is_new)
+    order = leader_requests.SetToken(token, given.policies, given.roles, given.ttl_ns, is_new)
     return exchange.json(token_json((await exchange.ask(order, at_once=True)).result))
 
 
@@ -108,7 +108,7 @@ async def _token(exchange: Exchange) -> Response:
     if not accessor:
         raise HttpError(400, "Missing token AccessorID")
     if exchange.method == "DELETE":
-        return await _deleted(exchange, orders.DeleteToken(accessor), "token")
+        return await _deleted(exchange, leader_requests.DeleteToken(accessor), "token")
     reply = await exchange.ask(queries.ReadToken(accessor))
     if reply.result is None:
         _no_token()
@@ -125,7 +125,7 @@ def _no_token() -> NoReturn:
 async def _clone(exchange: Exchange, accessor: str) -> Response:
     given = await _read(exchange, GivenToken, "Token")
     new_id = exchange.agent.new_id
-    order = orders.CloneToken(accessor, new_id(), new_id(), given.description)
+    order = leader_requests.CloneToken(accessor, new_id(), new_id(), given.description)
     made = (await exchange.ask(order, at_once=True)).result
     if made is None:
         _no_token()
@@ -197,7 +197,7 @@ async def _create_policy(exchange: Exchange) -> Response:
 
 async def _set_policy(exchange: Exchange, given: GivenPolicy, id_: str) -> Response:
     policy = given.row(id_ or exchange.agent.new_id())
-    made = (await exchange.ask(orders.SetPolicy(policy, is_new=not id_), at_once=True)).result
+    made = (await exchange.ask(leader_requests.SetPolicy(policy, is_new=not id_), at_once=True)).result
     return exchange.json(policy_json(made))
 
 
@@ -211,7 +211,7 @@ async def _policy(exchange: Exchange) -> Response:
     if not id_:
         raise HttpError(400, "Missing policy ID")
     if exchange.method == "DELETE":
-        return await _deleted(exchange, orders.DeletePolicy(id_), "policy")
+        return await _deleted(exchange, leader_requests.DeletePolicy(id_), "policy")
     return await _show_policy(exchange, queries.ReadPolicy(id_))
 
 
@@ -246,7 +246,9 @@ async def _set_role(exchange: Exchange, id_: str) -> Response:
     if given.id not in ("", id_):
         raise HttpError(400, "Role ID in URL and payload do not match")
     role = given.row(id_ or exchange.agent.new_id())
-    made = (await exchange.ask(orders.SetRole(role, given.policies, is_new=not id_), at_once=True)).result
+    made = (
+        await exchange.ask(leader_requests.SetRole(role, given.policies, is_new=not id_), at_once=True)
+    ).result
     return exchange.json(role_json(made))
 
 
@@ -257,7 +259,7 @@ async def _role(exchange: Exchange) -> Response:
     if not id_:
         raise HttpError(400, "Missing role ID")
     if exchange.method == "DELETE":
-        return await _deleted(exchange, orders.DeleteRole(id_), "role")
+        return await _deleted(exchange, leader_requests.DeleteRole(id_), "role")
     return await _show_role(exchange, queries.ReadRole(id_))
 
 

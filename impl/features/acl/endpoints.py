@@ -15,7 +15,7 @@ from splitbrain.impl.acl.authority import Denied
 from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import Response
-from splitbrain.impl.server.requests import RequestFailed
+from splitbrain.impl.requests import RequestFailed
 
 
 class Need(NamedTuple):

@@ -28,7 +28,7 @@ from splitbrain.impl.features import (
     txn,
     usage,
 )
-from splitbrain.impl.features.acl import changes, orders
+from splitbrain.impl.features.acl import changes, leader_requests
 from splitbrain.impl.features.acl import queries as acl
 from splitbrain.impl.features.acl.rows import TOKENS
 from splitbrain.impl.features.acl.visibility import (
@@ -44,7 +44,7 @@ from splitbrain.impl.features.catalog import Check, Node, Service
 from splitbrain.impl.features.query import rows as prepared
 from splitbrain.impl.features.query.execution import Execute
 from splitbrain.impl.gossip import keys
-from splitbrain.impl.server.requests import RequestFailed
+from splitbrain.impl.requests import RequestFailed
 
 Permission = Callable[[Any, Case], None]
 """Raises Denied, or RequestFailed where Consul finds something else wrong first."""
@@ -210,7 +210,7 @@ def _change_query(id_: str, case: Case) -> None:
 # --- Tokens
 
 
-def _delete_token(request: orders.DeleteToken, case: Case) -> None:
+def _delete_token(request: leader_requests.DeleteToken, case: Case) -> None:
     case.authority.require(WRITE, "acl")
     if request.accessor == case.authority.accessor and case.store[TOKENS].get(request.accessor) is not None:
         raise RequestFailed("Deletion of the request's authorization token is not permitted")
@@ -239,7 +239,7 @@ OPEN = frozenset(
         # Whoever has the secret may do that.
         acl.ResolveToken,
         acl.ReadOwnToken,
-        orders.BootstrapTokens,
+        leader_requests.BootstrapTokens,
     )
 )
 """Anybody may ask for these, whatever token he has, if it is one at all."""
@@ -290,8 +290,8 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     acl.ListPolicies: _READS_ACL,
     acl.ReadRole: _READS_ACL,
     acl.ListRoles: _READS_ACL,
-    **dict.fromkeys(orders.ORDERS, _WRITES_ACL),  # but for the one in `OPEN`
-    orders.DeleteToken: _delete_token,
+    **dict.fromkeys(leader_requests.ORDERS, _WRITES_ACL),  # but for the one in `OPEN`
+    leader_requests.DeleteToken: _delete_token,
     **dict.fromkeys(changes.COMMANDS, _nobody),
 }
 

@@ -17,7 +17,7 @@ Rules (Consul: agent/consul/state/catalog.go, agent/consul/leader.go)
 `shown` what they are told; `members` is the leader's part.
 """
 
-from splitbrain.impl.features.catalog import given, shown
+from splitbrain.impl.features.catalog import request_bodies, responses
 from splitbrain.impl.features.catalog.changes import (
     FALLEN,
     REMOVED,
@@ -33,13 +33,6 @@ from splitbrain.impl.features.catalog.changes import (
     remove_node,
     remove_service,
 )
-from splitbrain.impl.features.catalog.given import (
-    GivenAddress,
-    GivenCheck,
-    GivenNode,
-    GivenService,
-    GivenWeights,
-)
 from splitbrain.impl.features.catalog.members import SERVERS, own_node, register_members
 from splitbrain.impl.features.catalog.queries import (
     AtAddress,
@@ -49,6 +42,21 @@ from splitbrain.impl.features.catalog.queries import (
     ListServices,
     OnNode,
     Proxies,
+)
+from splitbrain.impl.features.catalog.request_bodies import (
+    GivenAddress,
+    GivenCheck,
+    GivenNode,
+    GivenService,
+    GivenWeights,
+)
+from splitbrain.impl.features.catalog.responses import (
+    check_json,
+    encoded,
+    named,
+    node_json,
+    service_json,
+    wanted_instances,
 )
 from splitbrain.impl.features.catalog.rows import (
     ALL_CHECKS,
@@ -72,14 +80,6 @@ from splitbrain.impl.features.catalog.rows import (
     same,
     service,
     version,
-)
-from splitbrain.impl.features.catalog.shown import (
-    check_json,
-    encoded,
-    named,
-    node_json,
-    service_json,
-    wanted_instances,
 )
 from splitbrain.impl.features.feature import Feature
 
@@ -141,6 +141,6 @@ FEATURE = Feature(
     tables=(NODES, NODE_IDS, SERVICES, SERVICE_IDS, CHECKS, CHECK_IDS, VERSIONS),
     queries=(ListNodes, ListServices, Instances, Proxies, OnNode, AtAddress),
     commands=(Register, Deregister),
-    routes={**given.ROUTES, **shown.ROUTES},
+    routes={**request_bodies.ROUTES, **responses.ROUTES},
     duties=(register_members,),
 )

@@ -15,7 +15,7 @@ from splitbrain.impl.http import body
 from splitbrain.impl.http.exchange import Exchange, Route, worth
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
-from splitbrain.impl.server.requests import RequestFailed
+from splitbrain.impl.requests import RequestFailed
 
 NOT_FOUND = "Query not found"
 

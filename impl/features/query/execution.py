@@ -22,7 +22,7 @@ from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Instance
 from splitbrain.impl.features.near import distances
 from splitbrain.impl.features.query.rows import PreparedQuery, Wanted, resolve
-from splitbrain.impl.server.requests import Inquiry, Options, Reply, RequestFailed, Standing
+from splitbrain.impl.requests import Inquiry, Options, Reply, RequestFailed, Standing
 from splitbrain.impl.state import Query, Store
 
 ANSWER_SECONDS = 2.0

@@ -7,12 +7,12 @@ from operator import attrgetter
 
 import msgspec
 
-from splitbrain.impl.durations import parse_duration
 from splitbrain.impl.features import sessions
 from splitbrain.impl.features.catalog import Named
 from splitbrain.impl.features.query import templates
 from splitbrain.impl.features.query.templates import Template
 from splitbrain.impl.features.sessions import SESSIONS, Session
+from splitbrain.impl.formats.durations import parse_duration
 from splitbrain.impl.state import Command, Query, Schema, Store
 
 UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)

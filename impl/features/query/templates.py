@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from splitbrain.impl.patterns import groups
+from splitbrain.impl.formats.regexp import groups
 
 Filled = TypeVar("Filled", bound=msgspec.Struct)
 

@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
-from splitbrain.impl.client import Client
-from splitbrain.impl.command import FORMAT, Command, Flag, Given, Refused, say
+from splitbrain.impl.commands._base import FORMAT, Command, Flag, Given, Refused, say
+from splitbrain.impl.commands._client import Client
 
 KNOWN = {
     "token": {"anonymous": "00000000-0000-0000-0000-000000000002"},

@@ -15,7 +15,7 @@ from splitbrain.impl.features.acl.rows import (
     Token,
     TokenView,
 )
-from splitbrain.impl.timestamps import format_time
+from splitbrain.impl.formats.timestamps import format_time
 
 _NOTHING_HASHED = bytes.fromhex("6c62272e07bb014262b821756295c58d")
 """FNV-1a of no byte, which Consul puts behind the rules of an identity to name their policy."""

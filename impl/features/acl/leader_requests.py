@@ -17,7 +17,6 @@ import msgspec
 
 from splitbrain.impl.acl import policy as language
 from splitbrain.impl.acl.authority import ANONYMOUS_ID
-from splitbrain.impl.durations import format_duration
 from splitbrain.impl.features.acl.changes import (
     Link,
     PutFirstToken,
@@ -45,7 +44,8 @@ from splitbrain.impl.features.acl.rows import (
     TokenView,
     token_of,
 )
-from splitbrain.impl.server.requests import Order, RequestFailed, Standing
+from splitbrain.impl.formats.durations import format_duration
+from splitbrain.impl.requests import Order, RequestFailed, Standing
 from splitbrain.impl.state import Command, encode_command
 
 SECOND_NS = 1_000_000_000

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, cast
 from urllib.parse import quote, urlencode
 
-from splitbrain.impl.command import Flag, Given, Refused
+from splitbrain.impl.commands._base import Flag, Given, Refused
 
 CLIENT_FLAGS = (
     Flag(

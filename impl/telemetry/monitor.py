@@ -13,7 +13,7 @@ import contextlib
 import logging
 from collections.abc import Iterator
 
-from splitbrain.impl import logs
+from splitbrain.impl.telemetry import logs
 
 LINES_MAX = 512
 """Who reads more slowly misses some, and is told so."""

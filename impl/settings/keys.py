@@ -1,7 +1,7 @@
 """Every key of an agent's configuration: what it holds, what it is about, the flag that says the same.
 
 This is the one list. A key that is not in it is refused, as Consul refuses it. Flags, their help and the
-checks of files come from here; `impl.command_line` makes an `AgentConfig` of the values.
+checks of files come from here; `impl.settings.load` makes an `AgentConfig` of the values.
 
 A key has its effect, unless `without` says why it has none. An agent that is told something by such a key
 says so once and goes on, if that only leaves something out. It does not start if the key would have

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from splitbrain.impl.durations import parse_duration
+from splitbrain.impl.formats.durations import parse_duration
 
 DONE, NOT_DONE, NO_SUCH_COMMAND = 0, 1, 127
 

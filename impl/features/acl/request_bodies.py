@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import msgspec
 
-from splitbrain.impl.durations import parse_duration
 from splitbrain.impl.features.acl.changes import Link
 from splitbrain.impl.features.acl.rows import NodeIdentity, Policy, Role, ServiceIdentity, Token
+from splitbrain.impl.formats.durations import parse_duration
+from splitbrain.impl.formats.timestamps import parse_time
 from splitbrain.impl.http.response import HttpError
-from splitbrain.impl.timestamps import parse_time
 
 
 class GivenServiceIdentity(msgspec.Struct, frozen=True, rename="pascal"):

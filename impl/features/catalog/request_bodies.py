@@ -12,7 +12,7 @@ from splitbrain.impl.features.catalog.rows import CRITICAL, Address, Check, Node
 from splitbrain.impl.http import body
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import Response
-from splitbrain.impl.server.requests import RequestFailed
+from splitbrain.impl.requests import RequestFailed
 
 KINDS = ("", "connect-proxy", "mesh-gateway", "terminating-gateway", "ingress-gateway", "api-gateway")
 """Of services: most are of none."""

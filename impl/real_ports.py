@@ -36,7 +36,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import cast
 
-from splitbrain.impl.addresses import UNIX, host_port
+from splitbrain.impl.net.addresses import UNIX, host_port
 from splitbrain.impl.ports import Address, Ports, check_name
 
 LISTEN_BACKLOG = 1024

@@ -4,7 +4,7 @@
     127.0.0.1 {{ GetPrivateIP }}             several
     unix:///run/consul.sock                  a unix socket, where it says so
 
-`impl.address_templates` expands the templates.
+`impl.net.address_templates` expands the templates.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from __future__ import annotations
 import ipaddress
 import socket
 
-from splitbrain.impl import address_templates
+from splitbrain.impl.net import address_templates
 
 UNIX = "unix://"
 

@@ -21,7 +21,7 @@ from splitbrain.impl.features.near import nearest_first
 from splitbrain.impl.http.exchange import Exchange, Route, worth
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
-from splitbrain.impl.server.requests import Reply
+from splitbrain.impl.requests import Reply
 
 
 def node_json(exchange: Exchange, node: Node) -> dict[str, Any]:

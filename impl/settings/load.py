@@ -1,6 +1,6 @@
 """The command line and the configuration files of an agent, in Consul's manner, to one `AgentConfig`.
 
-Flags and files are first brought into one form, values by the keys of `impl.consul_keys`, and merged. The
+Flags and files are first brought into one form, values by the keys of `impl.settings.keys`, and merged. The
 result is read in one place, so that a flag and its key cannot differ. An error names the flag, or the file
 and the key.
 """
@@ -19,7 +19,6 @@ from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any, cast
 
-from splitbrain.impl import address_templates, addresses
 from splitbrain.impl.acl.config import AclConfig, DownPolicy, Secrets
 from splitbrain.impl.config import (
     LOG_LEVELS,
@@ -32,12 +31,13 @@ from splitbrain.impl.config import (
     RateLimitConfig,
     parse_address,
 )
-from splitbrain.impl.config_files import BrokenConfig, Settings, merge, parse, read
-from splitbrain.impl.consul_keys import KEYS, Key, Kind
-from splitbrain.impl.durations import parse_duration
+from splitbrain.impl.formats.durations import parse_duration
 from splitbrain.impl.gossip import LAN, NAME_BYTES_MAX, WAN
 from splitbrain.impl.gossip import Config as GossipConfig
+from splitbrain.impl.net import address_templates, addresses
 from splitbrain.impl.ports import Ports
+from splitbrain.impl.settings.files import BrokenConfig, Settings, merge, parse, read
+from splitbrain.impl.settings.keys import KEYS, Key, Kind
 from splitbrain.impl.tls.settings import BrokenTls, TlsConfig
 from splitbrain.impl.tls.settings import read as read_tls
 from splitbrain.impl.watches.config import Watch, parse_watch

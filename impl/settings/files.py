@@ -1,4 +1,4 @@
-"""Configuration files, JSON and HCL, as settings: values by the keys of `impl.consul_keys`.
+"""Configuration files, JSON and HCL, as settings: values by the keys of `impl.settings.keys`.
 
     {"ports": {"http": 8501}}     ->    {"ports.http": 8501}
 
@@ -17,9 +17,9 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.impl import hcl
-from splitbrain.impl.consul_keys import KEYS, SECTIONS, Key, Kind, unknown
-from splitbrain.impl.durations import parse_duration
+from splitbrain.impl.formats import hcl
+from splitbrain.impl.formats.durations import parse_duration
+from splitbrain.impl.settings.keys import KEYS, SECTIONS, Key, Kind, unknown
 
 Settings = dict[str, Any]
 

@@ -22,8 +22,9 @@ import re
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
-from splitbrain.impl import interfaces, patterns
-from splitbrain.impl.interfaces import Interface
+from splitbrain.impl.formats import regexp
+from splitbrain.impl.net import interfaces
+from splitbrain.impl.net.interfaces import Interface
 
 _Value = TypeVar("_Value")
 
@@ -191,7 +192,7 @@ def _is_selected(one: Interface, selector: str, wanted: str) -> bool:
         case "name" | "address":
             is_single = one.address.network.num_addresses == 1
             text = one.name if selector == "name" else str(one.address.ip if is_single else one.address)
-            return patterns.pattern(wanted)(text)
+            return regexp.pattern(wanted)(text)
         case "flag" | "flags":
             return _has_flags(one, wanted)
         case "network":

@@ -1,0 +1,1 @@
+"""Network addresses, interfaces and the connection limit."""

@@ -1,0 +1,1 @@
+"""Builds an `AgentConfig` from flags and configuration files."""

@@ -1,0 +1,1 @@
+"""The agent's log, its log stream, and metric samples."""
