@@ -16,7 +16,7 @@ from pathlib import Path
 
 from _histories import Kind, generate, history
 
-from splitbrain.checkers._registers import FailedCas
+from splitbrain.checkers._common.register_columns import FailedCas
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 
 SIZES = (10_000, 100_000, 1_000_000, 10_000_000)

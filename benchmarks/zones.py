@@ -56,7 +56,7 @@ def main() -> None:
 
 def measured(path: Path, bad: bool) -> str:
     """The right part of a row."""
-    from splitbrain.checkers._registers import registers
+    from splitbrain.checkers._common.register_columns import registers
     from splitbrain.checkers.linearizability._zones import zones_of
 
     first, _ = best(lambda: History.read(path, keep=True), 1)

@@ -9,7 +9,7 @@ Verifies
 Does not verify
     that a transfer happened, nor that it was refused rightly; what money is where, if the total is right;
     freshness: a read may be of any time. A history without a successful read is unknown, and so is one of
-    which a total is off by no more than doubles round (`checkers._fractions`). So is a history whose reads
+    which a total is off by no more than doubles round (`checkers._common.decimals`). So is a history whose reads
     show none of its many transfers: a store that drops every write keeps its total, too.
 Algorithm and source
     Jepsen's `tests/bank`, in elle-cli's variant: accounts and total are those of the first read if they are
@@ -25,8 +25,8 @@ from dataclasses import dataclass
 from fractions import Fraction
 from typing import Any
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._fractions import Number, exact, exact_sum, is_number, plain, rounding
+from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common.decimals import Number, exact, exact_sum, is_number, plain, rounding
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 

@@ -21,7 +21,7 @@ from bisect import bisect_left
 from dataclasses import dataclass
 from typing import Any
 
-from splitbrain.checkers import _words
+from splitbrain.checkers._common import describe as _words
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.verdict import Evidence, Verdict
 

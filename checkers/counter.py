@@ -11,7 +11,7 @@ Verifies
 Does not verify
     more than the bounds: two reads that each keep them may still contradict each other (linearizability of a
     counter does: `--model=counter` of `checkers.linearizability`). Without a read there is nothing to judge.
-    A read that is out by no more than doubles round (`checkers._fractions`) is no proof: unknown.
+    A read that is out by no more than doubles round (`checkers._common.decimals`) is no proof: unknown.
 Algorithm and source
     Jepsen's `checker/counter`, and decrements as well.
 Complexity
@@ -27,10 +27,10 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._beginnings import told
-from splitbrain.checkers._fractions import exact, is_number, plain, rounding
-from splitbrain.checkers._registers import NotARegister
+from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common.decimals import exact, is_number, plain, rounding
+from splitbrain.checkers._common.initial_values import told
+from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.verdict import Evidence, Models, Validity, Verdict
 

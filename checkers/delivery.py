@@ -37,8 +37,8 @@ from typing import Literal, get_args
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._quantiles import quantiles
+from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.quantiles import quantiles
 from splitbrain.harness.history import FAIL, INFO, OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -350,7 +350,7 @@ class _Queue:
         return [int(row) for row in rows[np.argsort(self.history.operations.complete[rows], kind="stable")]]
 
     def _say(self, row: int) -> str:
-        return _words.describe(self.history, row)
+        return describe.describe(self.history, row)
 
     def _evidence(self, kind: str, said: str, rows: Iterable[int], elements: _Ints) -> Evidence:
         more = f" ({len(elements) - 1} more elements likewise)" if len(elements) > 1 else ""
@@ -359,7 +359,7 @@ class _Queue:
         where = "" if key is None else f" on key {key}"
         return Evidence(
             summary=f"{kind.capitalize()}{where}: {said}{more}.",
-            operations=_words.events(self.history, rows),
+            operations=describe.events(self.history, rows),
             key=key,
             details={
                 "kind": kind,

@@ -36,9 +36,9 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._going_back import went_back
-from splitbrain.checkers._values import hashable
+from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common.monotonic import went_back
+from splitbrain.checkers._common.values import hashable
 from splitbrain.harness.faults import last_heal_ns
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst

@@ -25,8 +25,8 @@ from collections.abc import Iterator
 from itertools import pairwise
 from typing import Any, NamedTuple
 
-from splitbrain.checkers._values import hashable, original
-from splitbrain.checkers._words import value_text
+from splitbrain.checkers._common.describe import value_text
+from splitbrain.checkers._common.values import hashable, original
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 

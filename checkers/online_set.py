@@ -19,8 +19,8 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._values import hashable, original
+from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.values import hashable, original
 from splitbrain.harness.history import Op
 from splitbrain.harness.verdict import Violation
 
@@ -105,7 +105,7 @@ class SetFollower:
 
 
 def _text(element: Any) -> str:
-    return _words.value_text(original(element))
+    return describe.value_text(original(element))
 
 
 def _violation(op: Op, kind: str, why: str) -> Violation:

@@ -18,7 +18,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._quantiles import QUANTILES, quantiles
+from splitbrain.checkers._common.quantiles import QUANTILES, quantiles
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.verdict import Verdict
 

@@ -24,10 +24,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._beginnings import told
-from splitbrain.checkers._registers import NotARegister
-from splitbrain.checkers._values import hashable, original
+from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.initial_values import told
+from splitbrain.checkers._common.register_columns import NotARegister
+from splitbrain.checkers._common.values import hashable, original
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
 
@@ -63,7 +63,7 @@ class Set:
         for key, rows in sorted(rows_of.items()):
             reads = [row for row in rows if fs[row] == "read" and operations.outcome[row] == OK]
             if reads:
-                if why := _words.no_list(history, int(operations.complete[reads[-1]])):
+                if why := describe.no_list(history, int(operations.complete[reads[-1]])):
                     return self._unknown(why)
                 adds = [(row, _text(arguments[row])) for row in rows if fs[row] == "add"]
                 sets.append(_look(history, adds, reads[-1], [_text(one) for one in first.get(key) or ()]))
@@ -161,22 +161,22 @@ def _look(history: History, adds: list[tuple[int, str]], read: int, first: list[
 def _evidence(history: History, read: _LastRead) -> Iterator[Evidence]:
     operations = history.operations
     key = history.keys[operations.key[read.row]]
-    when = _words.seconds(history, int(operations.complete[read.row]))
+    when = describe.seconds(history, int(operations.complete[read.row]))
     last_read = f"the last read{'' if key is None else f' of {key}'} ({when})"
 
     def evidence(kind: str, summary: str, rows: list[int]) -> Evidence:
-        events = _words.events(history, rows)
+        events = describe.events(history, rows)
         return Evidence(summary=f"{kind}: {summary}", operations=events, key=key, details={"kind": kind})
 
     for element in read.lost[:EVIDENCE_MAX]:
         row = read.acknowledged[element]
-        added = _words.describe(history, row)
+        added = describe.describe(history, row)
         yield evidence("Lost", f"{added}, and {last_read} has no {element}.", [row, read.row])
     for element in read.gone[:EVIDENCE_MAX]:
         yield evidence("Lost", f"{element} was there at first, and {last_read} no longer has it.", [read.row])
     for element in read.unexpected[:EVIDENCE_MAX]:
         by = read.added_by.get(element)
-        why = "nobody added it" if by is None else _words.describe(history, by)
+        why = "nobody added it" if by is None else describe.describe(history, by)
         rows = [read.row] if by is None else [by, read.row]
         yield evidence("Unexpected", f"{last_read} has {element}: {why}.", rows)
 

@@ -28,11 +28,11 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._beginnings import told
-from splitbrain.checkers._quantiles import quantiles
-from splitbrain.checkers._registers import NotARegister
-from splitbrain.checkers._values import hashable, original
+from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common.initial_values import told
+from splitbrain.checkers._common.quantiles import quantiles
+from splitbrain.checkers._common.register_columns import NotARegister
+from splitbrain.checkers._common.values import hashable, original
 from splitbrain.harness.faults import is_fault
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst

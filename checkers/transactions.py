@@ -31,7 +31,7 @@ from typing import Any
 import msgspec
 
 from splitbrain import ROOT
-from splitbrain.checkers._values import FOUND_OUT
+from splitbrain.checkers._common.values import FOUND_OUT
 from splitbrain.checkers.elle.transactions import NotTransactions, Workload, from_history
 from splitbrain.harness.history import History, edn
 from splitbrain.harness.history.json_array import write_json

@@ -22,9 +22,9 @@ from typing import Any
 
 import numpy as np
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._going_back import went_back
-from splitbrain.checkers._values import hashable
+from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.monotonic import went_back
+from splitbrain.checkers._common.values import hashable
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 
@@ -88,13 +88,13 @@ class UniqueIds:
 
 
 def _evidence(history: History, kind: str, rows: list[int] | tuple[int, int]) -> Evidence:
-    said = [_words.describe(history, row) for row in rows]
+    said = [describe.describe(history, row) for row in rows]
     key = history.keys[int(history.operations.key[rows[0]])]
     where = "" if key is None else f" on key {key}"
     joined = ", and ".join(said[:3]) if kind == "duplicate" else f"{said[1]}, after {said[0]}"
     return Evidence(
         summary=f"{kind.capitalize()}{where}: {joined}.",
-        operations=_words.events(history, list(rows)),
+        operations=describe.events(history, list(rows)),
         key=key,
         details={"kind": kind, "operations": said},
     )

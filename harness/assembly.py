@@ -269,9 +269,9 @@ def checkers_here(test: Test) -> list[Checker]:
 def _checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
     """The workload's own, and those of every run."""
     from splitbrain.checkers.faults import Faults
-    from splitbrain.checkers.hoped import limit_to_promise
     from splitbrain.checkers.replicas import Replicas
     from splitbrain.checkers.total_availability import TotalAvailability
+    from splitbrain.checkers.unpromised import limit_to_promise
     from splitbrain.harness.history import UNSUPPORTED
     from splitbrain.harness.systems import Replicated
     from splitbrain.harness.systems.clients import MISMATCH, NOT_SENT

@@ -176,7 +176,7 @@ def _checker(options: argparse.Namespace, default: str = _DEFAULT_MODEL, *, ours
 
     Raises UnknownModel, ValueError.
     """
-    from splitbrain.checkers._values import FOUND_OUT
+    from splitbrain.checkers._common.values import FOUND_OUT
     from splitbrain.checkers.catalogue import checker_named, holding
     from splitbrain.checkers.coarse_clocks import CoarseClocks
     from splitbrain.checkers.linearizability.linearizable import Linearizable

@@ -81,6 +81,7 @@ def registry() -> Mapping[str, Factory]:
     """Every package by name, in the order in which their final generators heal."""
     # Here, because these modules stand on this package themselves.
     from splitbrain.nemesis.clock import clock
+    from splitbrain.nemesis.crash_point import crash_point
     from splitbrain.nemesis.disk import disk
     from splitbrain.nemesis.maintenance import maintenance
     from splitbrain.nemesis.membership import membership
@@ -88,7 +89,6 @@ def registry() -> Mapping[str, Factory]:
     from splitbrain.nemesis.partition import partition
     from splitbrain.nemesis.process import kill, pause, power
     from splitbrain.nemesis.resources import processor
-    from splitbrain.nemesis.traps import crash_point
     from splitbrain.nemesis.upgrade import upgrade
 
     return {
@@ -221,7 +221,7 @@ def _targets(
 
 def _in_order(names: Iterable[str], known: Mapping[str, Factory], told: bool) -> Mapping[str, Factory]:
     """The factories of these names, as they heal: those of somebody's own first."""
-    from splitbrain.nemesis.own import factory
+    from splitbrain.nemesis.custom import factory
 
     others = {name: factory(name, told) for name in names if name not in known}
     return {**others, **{name: known[name] for name in known if name in names}}

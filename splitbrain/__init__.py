@@ -112,7 +112,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.test import Checker, Test, Workload
     from splitbrain.harness.verdict import Evidence, Verdict
     from splitbrain.harness.worlds import Cluster, SetupError
-    from splitbrain.nemesis.own import Nemesis
+    from splitbrain.nemesis.custom import Nemesis
 else:
     _MODULES = {
         "checkers.linearizability.models": ("IMPOSSIBLE", "Model"),
@@ -137,7 +137,7 @@ else:
         "harness.test": ("Checker", "Test", "Workload"),
         "harness.verdict": ("Evidence", "Verdict"),
         "harness.worlds": ("Cluster", "SetupError"),
-        "nemesis.own": ("Nemesis",),
+        "nemesis.custom": ("Nemesis",),
     }
 
     def __getattr__(name):

@@ -16,11 +16,11 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.availability import Availability
-from splitbrain.checkers.hoped import Hoped
 from splitbrain.checkers.membership.discovery import Discovery
 from splitbrain.checkers.membership.indexes import Indexes
 from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
+from splitbrain.checkers.unpromised import Hoped
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step, reserve
 from splitbrain.harness.history import Op
 from splitbrain.harness.interpreter import Client

@@ -33,7 +33,7 @@ import numpy as np
 sys.path.insert(0, str(Path(__file__).parents[1]))
 from _histories import Kind, generate, history
 
-from splitbrain.checkers._registers import FailedCas, Registers, registers
+from splitbrain.checkers._common.register_columns import FailedCas, Registers, registers
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import History, encode
 from splitbrain.harness.history.formats import read

@@ -7,9 +7,9 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, Protocol
 
-from splitbrain.checkers._values import FOUND_OUT
+from splitbrain.checkers._common.values import FOUND_OUT
 from splitbrain.checkers.elle import consistency, rules
-from splitbrain.checkers.elle._beginnings import begun_with
+from splitbrain.checkers.elle._initial_values import begun_with
 from splitbrain.checkers.elle.graph import highest_level
 from splitbrain.checkers.elle.transactions import Transactions, Workload, of_workload
 from splitbrain.harness.history import OK
@@ -38,7 +38,7 @@ class Options:
     cycle_search_timeout: int = 1000
     """Milliseconds of search per component, about."""
     initial: Any = None
-    """What registers or lists held at first: see `checkers.elle._beginnings`."""
+    """What registers or lists held at first: see `checkers.elle._initial_values`."""
     unwritten_reads: bool = False
     """Assume, as Elle does, that a client outside the history wrote register values that are only read."""
 

@@ -22,7 +22,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from splitbrain.checkers._values import FOUND_OUT
+from splitbrain.checkers._common.values import FOUND_OUT
 from splitbrain.harness import limits
 from splitbrain.harness.history import BrokenHistory, edn, files, formats
 from splitbrain.harness.history.arguments import add_arguments, read_options

@@ -8,7 +8,7 @@ Rules
    the invocation's.
 3. Keys are dense codes, in order of first appearance. Values stay the integers that they are; what is no
    integer (a string, a keyword) is a number from ATOM up, and has its text in `atoms`. Which of them are
-   equal is the business of `checkers._values`.
+   equal is the business of `checkers._common.values`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from typing import Any, Literal
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._values import hashable
+from splitbrain.checkers._common.values import hashable
 from splitbrain.harness.history import OK, BrokenHistory, History
 
 Workload = Literal["list-append", "rw-register"]

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from splitbrain.checkers._words import plain_text
+from splitbrain.checkers._common.describe import plain_text
 from splitbrain.checkers.elle.transactions import Transactions
 from splitbrain.harness.history import FAIL, OK
 

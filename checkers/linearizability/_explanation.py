@@ -20,8 +20,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._registers import CAS, READ, WRITE, Registers
+from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common.register_columns import CAS, READ, WRITE, Registers
 from splitbrain.checkers.linearizability._register_picture import register_picture
 from splitbrain.checkers.linearizability._strings import TwoPlaces
 from splitbrain.harness.history import FAIL, History, Op

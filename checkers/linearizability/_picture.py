@@ -23,9 +23,9 @@ from collections.abc import Sequence
 from fractions import Fraction
 from typing import Any
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._fractions import plain
-from splitbrain.checkers._values import original
+from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common.decimals import plain
+from splitbrain.checkers._common.values import original
 from splitbrain.checkers.linearizability.models import IMPOSSIBLE, UNKNOWN, Call, Model
 from splitbrain.harness.history import INFO, History
 

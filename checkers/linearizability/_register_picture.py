@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Hashable, Sequence
 from typing import Any
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._values import hashable
+from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.values import hashable
 from splitbrain.checkers.linearizability._picture import calls_of, picture
 from splitbrain.checkers.linearizability.models import IMPOSSIBLE, Call, CasRegister, Kv
 from splitbrain.harness.history import FAIL, History
@@ -69,6 +69,6 @@ def register_picture(
         drawn = picture(history, _Observed(value, given), rows, why, calls, without)
         if drawn is not None and (best is None or len(drawn["order"]) > len(best["order"])):
             best = drawn
-    if best is None or (accused is None and _words.describe(history, rows[best["stuck"]]) not in why):
+    if best is None or (accused is None and describe.describe(history, rows[best["stuck"]]) not in why):
         return {}
     return {"picture": best}

@@ -12,8 +12,8 @@ from typing import Any
 
 import numpy as np
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._registers import CAS, READ, WRITE
+from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common.register_columns import CAS, READ, WRITE
 from splitbrain.checkers.linearizability._register_picture import register_picture
 from splitbrain.checkers.linearizability._search import Ints, Problem
 from splitbrain.harness.history import History

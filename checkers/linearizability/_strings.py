@@ -32,7 +32,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._registers import CAS, READ, WRITE, Registers
+from splitbrain.checkers._common.register_columns import CAS, READ, WRITE, Registers
 from splitbrain.harness.history import INFO, History
 
 CHOICES_MAX = 256

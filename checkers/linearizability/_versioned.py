@@ -30,7 +30,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._registers import CAS, READ, WRITE, Arrays, Registers
+from splitbrain.checkers._common.register_columns import CAS, READ, WRITE, Arrays, Registers
 from splitbrain.harness.compilation import njit
 from splitbrain.harness.history import History
 

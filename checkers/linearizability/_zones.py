@@ -44,7 +44,7 @@ from collections.abc import Sequence
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._registers import CAS, FAILED_CAS, READ, WRITE, Registers
+from splitbrain.checkers._common.register_columns import CAS, FAILED_CAS, READ, WRITE, Registers
 from splitbrain.harness.compilation import njit
 from splitbrain.harness.history import FAIL, NOTHING, OK, OTHER, PAIR, PLAIN
 

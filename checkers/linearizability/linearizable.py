@@ -20,14 +20,14 @@ Complexity
 Semantics
 ---------
 The initial value is None (of other objects: empty, free, 0), unless `initial` says another; FOUND_OUT:
-whatever the history shows (`checkers._beginnings`). `info` and unfinished operations may take effect at any
+whatever the history shows (`checkers._common.initial_values`). `info` and unfinished operations may take effect at any
 time after their invocation, or never. `failed_cas`: "dropped": a cas that failed did not happen and says
 nothing (Jepsen's reading, the default); "observed": at some moment between its events, the register did not
 hold the value that it expected (Porcupine's reading). Where an operation tells a version
 (`history.Op.version`), it is part of what is judged: each write makes a greater one. `stale_reads`: a
 register's read may take effect at any time before its end.
 
-Of many violations the most telling ones are shown (`checkers._telling`).
+Of many violations the most telling ones are shown (`checkers.linearizability._ranking`).
 """
 
 from __future__ import annotations
@@ -46,14 +46,14 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._beginnings import by_name, others, provided, shown, told
-from splitbrain.checkers._registers import FailedCas, NotARegister, Registers, registers
-from splitbrain.checkers._telling import PLAIN, Candidate, most_telling
-from splitbrain.checkers._values import FOUND_OUT
+from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common.initial_values import by_name, others, provided, shown, told
+from splitbrain.checkers._common.register_columns import FailedCas, NotARegister, Registers, registers
+from splitbrain.checkers._common.values import FOUND_OUT
 from splitbrain.checkers.linearizability import _strings as _kv
 from splitbrain.checkers.linearizability._explanation import ByVersions, ByZones, two_places
 from splitbrain.checkers.linearizability._picture import picture
+from splitbrain.checkers.linearizability._ranking import PLAIN, Candidate, most_telling
 from splitbrain.checkers.linearizability._register_picture import register_picture
 from splitbrain.checkers.linearizability.models import (
     IMPOSSIBLE,

@@ -40,8 +40,8 @@ from copy import copy
 from dataclasses import dataclass
 from typing import Any, ClassVar, Final, Self
 
-from splitbrain.checkers._fractions import exact, is_number, is_rounded
-from splitbrain.checkers._values import hashable
+from splitbrain.checkers._common.decimals import exact, is_number, is_rounded
+from splitbrain.checkers._common.values import hashable
 from splitbrain.harness.history import History
 
 IMPOSSIBLE: Final = object()

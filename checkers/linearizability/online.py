@@ -49,8 +49,8 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import Any, Final, Protocol
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._values import hashable, original
+from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common.values import hashable, original
 from splitbrain.harness.history import Op
 from splitbrain.harness.verdict import Violation
 

@@ -31,7 +31,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from splitbrain.checkers import _words
+from splitbrain.checkers._common import describe
 from splitbrain.checkers.membership._instances import Instance, instances, node_of
 from splitbrain.checkers.membership._membership import Membership, Stretch
 from splitbrain.harness.history import History, Op
@@ -178,4 +178,4 @@ class _Check:
 
 
 def _text(name: Any) -> str:
-    return _words.value_text(name)
+    return describe.value_text(name)

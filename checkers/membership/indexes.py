@@ -27,8 +27,8 @@ from typing import Any
 
 import numpy as np
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._going_back import went_back
+from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common.monotonic import went_back
 from splitbrain.checkers.versions.servers import Lives
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict

@@ -29,8 +29,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._quantiles import quantiles
+from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.quantiles import quantiles
 from splitbrain.checkers.membership._membership import Membership, Stretch
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
@@ -229,7 +229,7 @@ class _Check:
 
 
 def _text(name: Any) -> str:
-    return _words.value_text(name)
+    return describe.value_text(name)
 
 
 def _at(op: Op) -> str:

@@ -18,7 +18,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._registers import Arrays
+from splitbrain.checkers._common.register_columns import Arrays
 from splitbrain.checkers.versions._versions import Order, Versions
 from splitbrain.harness.compilation import njit
 

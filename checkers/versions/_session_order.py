@@ -12,7 +12,7 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._registers import Arrays
+from splitbrain.checkers._common.register_columns import Arrays
 from splitbrain.checkers.versions._seen import Seen
 from splitbrain.harness.compilation import njit
 

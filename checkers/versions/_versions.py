@@ -26,9 +26,9 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._beginnings import shown, told
-from splitbrain.checkers._registers import Registers, registers
-from splitbrain.checkers._values import FOUND_OUT
+from splitbrain.checkers._common.initial_values import shown, told
+from splitbrain.checkers._common.register_columns import Registers, registers
+from splitbrain.checkers._common.values import FOUND_OUT
 from splitbrain.harness.history import OK, History
 
 Writes = Literal["linearizable", "unordered"]

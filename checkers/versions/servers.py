@@ -30,9 +30,9 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._beginnings import provided
-from splitbrain.checkers._registers import NotARegister
-from splitbrain.checkers.versions._saying import Words
+from splitbrain.checkers._common.initial_values import provided
+from splitbrain.checkers._common.register_columns import NotARegister
+from splitbrain.checkers.versions._explain import Words
 from splitbrain.checkers.versions._seen import Seen
 from splitbrain.checkers.versions._versions import Versions, versions
 from splitbrain.harness.faults import Restarts

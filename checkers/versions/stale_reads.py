@@ -24,8 +24,8 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers._beginnings import provided
-from splitbrain.checkers._values import FOUND_OUT
+from splitbrain.checkers._common.initial_values import provided
+from splitbrain.checkers._common.values import FOUND_OUT
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.versions.chances import Chances, chances
 from splitbrain.checkers.versions.staleness import Staleness

@@ -28,10 +28,10 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._beginnings import provided
-from splitbrain.checkers._quantiles import quantiles
-from splitbrain.checkers._registers import READ, NotARegister
-from splitbrain.checkers.versions._saying import Words
+from splitbrain.checkers._common.initial_values import provided
+from splitbrain.checkers._common.quantiles import quantiles
+from splitbrain.checkers._common.register_columns import READ, NotARegister
+from splitbrain.checkers.versions._explain import Words
 from splitbrain.checkers.versions._versions import Versions, versions
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Verdict

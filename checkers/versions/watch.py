@@ -36,10 +36,10 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._quantiles import quantiles
-from splitbrain.checkers._registers import NotARegister
-from splitbrain.checkers.versions._saying import Words
+from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.quantiles import quantiles
+from splitbrain.checkers._common.register_columns import NotARegister
+from splitbrain.checkers.versions._explain import Words
 from splitbrain.checkers.versions._seen import Seen
 from splitbrain.checkers.versions._versions import Versions, misnumbered, versions
 from splitbrain.checkers.versions.servers import lives
@@ -318,7 +318,7 @@ class _Check:
     # --- Words and figures -------------------------------------------------------------------------------
 
     def _say(self, at: int) -> str:
-        return _words.describe(self.history, int(self.watches.row[at]))
+        return describe.describe(self.history, int(self.watches.row[at]))
 
     def _evidence(self, kind: str, at: int, said: str, operations: list[int]) -> Evidence:
         row = int(self.watches.row[at])
@@ -327,7 +327,7 @@ class _Check:
         where = "" if key is None else f" on key {key}"
         return Evidence(
             summary=f"{kind.capitalize()}{where}: {said}.",
-            operations=_words.events(self.history, [row, *rows]),
+            operations=describe.events(self.history, [row, *rows]),
             key=key,
             details={"kind": kind},
         )

@@ -6,7 +6,7 @@ Rules
    `"x"`, but not from the string `":x"`.
 2. Vectors and lists become lists, and maps become dicts. Symbols and characters become strings, a tagged
    element becomes the element, and a ratio a float. A set becomes a `Set`, and a map that no dict can hold
-   becomes `Pairs`. `checkers._values` defines which values are equal.
+   becomes `Pairs`. `checkers._common.values` defines which values are equal.
 3. The writer emits only what the specification allows. A string is written as a keyword only if it is a legal
    one.
 4. The reader also accepts what Clojure prints, because Jepsen's files contain it: ratios, hexadecimal

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from hypothesis import given
 
-from splitbrain.checkers._values import FOUND_OUT, hashable
+from splitbrain.checkers._common.values import FOUND_OUT, hashable
 from splitbrain.checkers.catalogue import checker_named, holding
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import History, Op

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from splitbrain.checkers.counter import Counter
-from splitbrain.checkers.hoped import Hoped, limit_to_promise
 from splitbrain.checkers.set_full import SetFull
+from splitbrain.checkers.unpromised import Hoped, limit_to_promise
 from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.judge import judge

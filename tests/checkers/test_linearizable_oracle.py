@@ -11,8 +11,8 @@ import numpy as np
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._registers import FailedCas, registers
+from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.register_columns import FailedCas, registers
 from splitbrain.checkers.linearizability import _search
 from splitbrain.checkers.linearizability._configurations import EXHAUSTED, LINEARIZABLE
 from splitbrain.checkers.linearizability._search import Problem, search
@@ -107,7 +107,9 @@ def agree(
         if one.accused is not None and (picture := one.details.get("picture")) is not None:
             assert picture["operations"][picture["stuck"]]["event"] == one.accused
             row = int(np.flatnonzero(history.operations.invoke == one.accused)[0])
-            assert _words.describe(history, row) in one.summary, "the picture accuses another than the words"
+            assert describe.describe(history, row) in one.summary, (
+                "the picture accuses another than the words"
+            )
         msgspec.json.encode(one)
 
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.checkers._values import FOUND_OUT
+from splitbrain.checkers._common.values import FOUND_OUT
 from splitbrain.checkers.elle.analysis import Analysis, Options, analyse
 from splitbrain.checkers.elle.transactions import Workload, from_history
 from splitbrain.harness.history import BrokenHistory

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from splitbrain.checkers._registers import FailedCas
-from splitbrain.checkers._values import FOUND_OUT
+from splitbrain.checkers._common.register_columns import FailedCas
+from splitbrain.checkers._common.values import FOUND_OUT
 from splitbrain.checkers.catalogue import checker_named
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history.formats import read

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
-from splitbrain.checkers._values import FOUND_OUT
+from splitbrain.checkers._common.values import FOUND_OUT
 from splitbrain.checkers.elle import consistency
 from splitbrain.checkers.elle.analysis import Options, analyse
 from splitbrain.checkers.elle.transactions import Workload, from_history

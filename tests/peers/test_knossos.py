@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.checkers._values import FOUND_OUT
+from splitbrain.checkers._common.values import FOUND_OUT
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import BrokenHistory
 from splitbrain.harness.history.formats import read

@@ -24,7 +24,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers import _words
+from splitbrain.checkers._common import describe as _words
 from splitbrain.checkers.linearizability.models import (
     Counter,
     Lock,

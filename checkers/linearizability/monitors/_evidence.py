@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from splitbrain.checkers import _words
+from splitbrain.checkers._common import describe
 from splitbrain.checkers.linearizability._picture import picture
 from splitbrain.checkers.linearizability.models import Model
 from splitbrain.checkers.linearizability.monitors import Violation
@@ -20,12 +20,12 @@ def evidence_of(history: History, model: Model, violation: Violation, key: int |
     drawn = picture(history, model, violation.rows, violation.summary)
     return Evidence(
         summary=f"{violation.kind}{where}: {violation.summary}",
-        operations=_words.events(history, shown),
+        operations=describe.events(history, shown),
         key=key,
         details={
             "kind": violation.kind,
-            "stuck": _words.describe(history, violation.stuck),
-            "operations": [_words.describe(history, row) for row in shown],
+            "stuck": describe.describe(history, violation.stuck),
+            "operations": [describe.describe(history, row) for row in shown],
             "operations not shown": len(violation.rows) - len(shown),
             **({} if drawn is None else {"picture": drawn}),
         },

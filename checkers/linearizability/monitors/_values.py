@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._values import hashable
+from splitbrain.checkers._common.values import hashable
 from splitbrain.harness.compilation import njit
 
 

@@ -33,7 +33,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers import _words
+from splitbrain.checkers._common import describe as _words
 from splitbrain.checkers.linearizability.models import ModelFailed
 from splitbrain.checkers.linearizability.monitors import Ambiguous, Calls, Violation
 from splitbrain.checkers.linearizability.monitors._switches import DOWN, SEES_DOWN, SEES_UP, UP, first_stuck

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from splitbrain.checkers import _words
+from splitbrain.checkers._common import describe
 from splitbrain.checkers.versions._versions import Versions
 from splitbrain.harness.history import History
 
@@ -36,12 +36,12 @@ class Words:
                 writer = int(np.flatnonzero(columns.written == version)[0])
             else:
                 complete = int(operations.complete[columns.row[reads[0]]])
-                return _words.value_text(history.ops[complete].value)
+                return describe.value_text(history.ops[complete].value)
         written = history.ops[int(columns.start[writer])].value
-        return _words.value_text(written[1] if columns.observed[writer] >= 0 else written)
+        return describe.value_text(written[1] if columns.observed[writer] >= 0 else written)
 
     def say(self, operation: int) -> str:
-        return _words.describe(self.history, int(self.known.registers.row[operation]))
+        return describe.describe(self.history, int(self.known.registers.row[operation]))
 
     def key(self, version: int) -> int | str | None:
         return self.history.keys[int(self.known.key[version])]
@@ -63,7 +63,7 @@ class Words:
     def events(self, operations: list[int]) -> list[int]:
         """The events of these operations, in order."""
         rows = [int(self.known.registers.row[one]) for one in dict.fromkeys(operations) if one >= 0]
-        return _words.events(self.history, rows)
+        return describe.events(self.history, rows)
 
     def described(self, operations: list[int]) -> list[str]:
         """Each in words, in the order of their invocations."""

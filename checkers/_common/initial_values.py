@@ -25,9 +25,9 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers import _words
-from splitbrain.checkers._registers import CAS, NotARegister, Registers
-from splitbrain.checkers._values import FOUND_OUT, hashable
+from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common.register_columns import CAS, NotARegister, Registers
+from splitbrain.checkers._common.values import FOUND_OUT, hashable
 from splitbrain.harness.history import FAIL, History
 from splitbrain.harness.verdict import Verdict
 

@@ -6,7 +6,7 @@ Rules
 2. A crashed operation (`info`, or never completed) has its finish at the end of time: `History.__len__`.
 3. A value gets an id of its own for each key: the same 7 under two keys is two values. The ids below the
    number of keys are the keys' initial values: id k is key k's.
-4. Which values are equal is the business of `checkers._values`.
+4. Which values are equal is the business of `checkers._common.values`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._values import hashable
+from splitbrain.checkers._common.values import hashable
 from splitbrain.harness.history import FAIL, NOTHING, OK, PAIR, PLAIN, History, Values
 
 FailedCas = Literal["dropped", "observed"]

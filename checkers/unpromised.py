@@ -21,7 +21,7 @@ from typing import Any, Protocol
 import msgspec
 
 from splitbrain.checkers import Checker
-from splitbrain.checkers._values import hashable
+from splitbrain.checkers._common.values import hashable
 from splitbrain.harness.fault_kinds import KINDS, kind_of
 from splitbrain.harness.faults import Fault, election_kills, faults, hits
 from splitbrain.harness.history import History, Op

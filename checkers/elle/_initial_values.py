@@ -24,9 +24,9 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._beginnings import by_name
-from splitbrain.checkers._registers import NotARegister
-from splitbrain.checkers._values import FOUND_OUT
+from splitbrain.checkers._common.initial_values import by_name
+from splitbrain.checkers._common.register_columns import NotARegister
+from splitbrain.checkers._common.values import FOUND_OUT
 from splitbrain.checkers.elle.transactions import (
     ATOM,
     GONE,
