@@ -32,7 +32,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from splitbrain.harness.worlds import RIGHT, SetupError, Skew
-from splitbrain.harness.worlds.netns import Netns, NetnsCluster
+from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
 
 JUMP, DRIFT, STROBE, PERIOD = 3600.0, 0.1, 100.0, 0.02
 LOOKS = 1000

@@ -19,8 +19,8 @@ from pathlib import Path
 from splitbrain.harness import registry
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.worlds.netns import Netns, NetnsCluster
-from splitbrain.harness.worlds.on_disks import DISKS
+from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
+from splitbrain.harness.worlds.real.disk_faults import DISKS
 
 NODES = ("n1", "n2", "n3")
 SYSTEMS = ("etcd", "proconsul")

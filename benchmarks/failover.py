@@ -24,7 +24,7 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.proconsul import Proconsul
 from splitbrain.harness.worlds import Cluster
-from splitbrain.harness.worlds.netns import Netns
+from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.nemesis import grudges
 
 OPERATION_SECONDS = 5.0

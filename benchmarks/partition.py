@@ -21,7 +21,7 @@ from pathlib import Path
 
 from splitbrain.harness.worlds import Cluster, Link
 from splitbrain.harness.worlds.conformance import Probes
-from splitbrain.harness.worlds.netns import Netns
+from splitbrain.harness.worlds.netns.cluster import Netns
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 LINKS = {(a, b) for a in NODES for b in NODES if a != b}

@@ -23,7 +23,7 @@ from splitbrain.harness.systems.known import Known
 from splitbrain.harness.worlds import World
 
 WORLDS: Mapping[str, str] = {
-    "netns": "splitbrain.harness.worlds.netns:Netns",
+    "netns": "splitbrain.harness.worlds.netns.cluster:Netns",
     "docker": "splitbrain.harness.worlds.docker.cluster:Docker",
     "ssh": "splitbrain.harness.worlds.ssh.cluster:Ssh",
     "sim": "splitbrain.harness.worlds.sim:Sim",

@@ -17,7 +17,8 @@ from typing import Any
 
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
-from splitbrain.harness.worlds import PLENTY, Cluster, Scarcity, SetupError, callers
+from splitbrain.harness.worlds import PLENTY, Cluster, Scarcity, SetupError
+from splitbrain.harness.worlds.node import accept_probe
 from splitbrain.nemesis import Factory, targets
 from splitbrain.nemesis.process import start_again
 from splitbrain.nemesis.schedule import Timing, faults
@@ -75,7 +76,7 @@ class Resources:
 async def _is_closed(cluster: Cluster, node: str) -> bool:
     """Whether callers are not let in there. False where nobody can tell."""
     try:
-        done = await cluster.run(node, [*cluster.python(node), "-S", "-c", inspect.getsource(callers)])
+        done = await cluster.run(node, [*cluster.python(node), "-S", "-c", inspect.getsource(accept_probe)])
     except (SetupError, TimeoutError):
         return False
     return bool(done.stdout)

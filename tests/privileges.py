@@ -33,7 +33,7 @@ def require_fuse():
 
 
 def _fuse_missing():
-    from splitbrain.harness.worlds.netns import Netns
+    from splitbrain.harness.worlds.netns.cluster import Netns
 
     world = Netns()
     return world.missing() or world.forbidden().get("power")

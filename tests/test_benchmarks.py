@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.worlds.netns import Netns
+from splitbrain.harness.worlds.netns.cluster import Netns
 
 ROOT = Path(__file__).parents[1]
 

@@ -18,7 +18,7 @@ Rules
 
 Lists are made smaller by delta debugging (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing
 Input", TSE 2002): ever smaller parts are left out. Chance does not reshuffle what is left
-(`harness.worlds.sim.chance`), which is why this works at all.
+(`harness.worlds.sim.randomness`), which is why this works at all.
 """
 
 from __future__ import annotations

@@ -16,8 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar, cast, runtime_checkable
 
-from splitbrain.harness.worlds.scarcity import PLENTY as PLENTY
-from splitbrain.harness.worlds.scarcity import Scarcity as Scarcity
+from splitbrain.harness.worlds.resources import PLENTY as PLENTY
+from splitbrain.harness.worlds.resources import Scarcity as Scarcity
 from splitbrain.harness.worlds.shapes import ORDINARY as ORDINARY
 from splitbrain.harness.worlds.shapes import Shape as Shape
 from splitbrain.harness.worlds.skew import RIGHT as RIGHT

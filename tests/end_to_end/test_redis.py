@@ -14,7 +14,7 @@ import pytest
 from splitbrain.harness import registry, store
 from splitbrain.harness.history import History
 from splitbrain.harness.systems import Options, await_nodes, who_leads
-from splitbrain.harness.worlds.netns import Netns
+from splitbrain.harness.worlds.netns.cluster import Netns
 
 ROOT = Path(__file__).parents[2]
 CHAPTER = (ROOT / "docs" / "guide.md").read_text().split("\n## Your own system\n")[1].split("\n## ")[0]

@@ -20,8 +20,8 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import Scarcity
-from splitbrain.harness.worlds.netns import Netns
-from splitbrain.harness.worlds.on_disks import DISKS
+from splitbrain.harness.worlds.netns.cluster import Netns
+from splitbrain.harness.worlds.real.disk_faults import DISKS
 from splitbrain.nemesis.process import Power
 from tests.nemesis.test_packages import ALL, Watched, on_cluster, package, starts
 from tests.privileges import require_fuse

@@ -13,7 +13,7 @@ from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds.conformance import Probes
 from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, NODES
-from splitbrain.harness.worlds.netns import Netns
+from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.nemesis.network import Network
 
 

@@ -28,7 +28,7 @@ from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.systems.proconsul import HTTP_PORT, Proconsul
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import Cluster, SetupError
-from splitbrain.harness.worlds.netns import Netns
+from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.nemesis import NemesisError
 from splitbrain.nemesis.maintenance import OPERATION, Maintenance

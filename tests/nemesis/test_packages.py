@@ -24,7 +24,7 @@ from splitbrain.harness.systems.memory import Memory as MemorySystem
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import CAPABILITIES, Cluster, InjectionError, Link, Shape, Skew
 from splitbrain.harness.worlds.memory import MemoryCluster
-from splitbrain.harness.worlds.netns import Netns
+from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.nemesis import NemesisError, targets
 from splitbrain.nemesis.network import KINDS
 from splitbrain.nemesis.partition import TARGETS as PARTITION_TARGETS

@@ -13,7 +13,7 @@ from splitbrain.harness.faults import conditions, effective_faults, faults
 from splitbrain.harness.history import History
 from splitbrain.harness.simulation.scenario import simulate, simulate_seed
 from splitbrain.harness.simulation.sweep import Plan
-from splitbrain.harness.worlds.netns import NetnsCluster
+from splitbrain.harness.worlds.netns.cluster import NetnsCluster
 from splitbrain.harness.worlds.sim.cluster import SimCluster
 from splitbrain.harness.worlds.sim.network import Network
 from tests.checkers.test_faults import ALONE, CUT, HEAL, judge
@@ -68,7 +68,7 @@ def test_a_fault_that_does_nothing_fails_the_run(monkeypatch, method, nemesis, c
 def test_real_probes_find_a_cut_that_misses_one_direction(monkeypatch, tmp_path):
     from splitbrain.harness.progress import Phases
     from splitbrain.harness.run import run_in
-    from splitbrain.harness.worlds.netns import Netns
+    from splitbrain.harness.worlds.netns.cluster import Netns
 
     cut = NetnsCluster.cut
     monkeypatch.setattr(NetnsCluster, "cut", lambda self, links: cut(self, sorted(links)[:-1]))

@@ -19,7 +19,7 @@ from splitbrain.harness.simulation.replay import replay
 from splitbrain.harness.simulation.scenario import Scenario, Simulated, encode, read, simulate, simulate_seed
 from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.simulation.sweep import Plan
-from splitbrain.harness.worlds.netns import Netns
+from splitbrain.harness.worlds.netns.cluster import Netns
 
 EXAMPLE = Path(__file__).parents[2] / "docs" / "examples" / "counter"
 FILES = ("counter.py", "counter_mended.py", "counter_system.py")

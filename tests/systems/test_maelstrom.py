@@ -26,7 +26,7 @@ from splitbrain.harness.systems.maelstrom.journal import Clock, Journal
 from splitbrain.harness.systems.maelstrom.services import Services
 from splitbrain.harness.systems.maelstrom.settings import Settings
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.netns import Netns
+from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.workloads.echo import Echoes
 
 EXAMPLES = Path(__file__).parents[2] / "docs" / "examples" / "glomers"

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.worlds.on_disks import DISKS
+from splitbrain.harness.worlds.real.disk_faults import DISKS
 from tests.privileges import require_fuse
 
 MARK = "SPLITBRAIN_TEST_MARK"
@@ -22,7 +22,7 @@ HARNESS = """
 import asyncio, sys
 from pathlib import Path
 from splitbrain.harness.worlds.conformance import DAEMON_PORT, Probes
-from splitbrain.harness.worlds.netns import Netns
+from splitbrain.harness.worlds.netns.cluster import Netns
 
 NODES = tuple(f"n{i}" for i in range(1, 6))
 

@@ -17,8 +17,8 @@ from itertools import pairwise
 from pathlib import Path
 from random import Random
 
-from splitbrain.harness.worlds.disk import Disk
-from splitbrain.harness.worlds.unsynced import SECTOR_BYTES
+from splitbrain.harness.worlds.disk.mount import Disk
+from splitbrain.harness.worlds.disk.unsynced import SECTOR_BYTES
 
 LIVES = 4
 PLACES = [f"{folder}{name}" for folder in ("", "a/", "b/") for name in "xy"]

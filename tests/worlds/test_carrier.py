@@ -6,7 +6,7 @@ import queue
 import select
 import threading
 
-from splitbrain.harness.worlds.docker.carrier import HarnessEnd, frame
+from splitbrain.harness.worlds.node.framing import HarnessEnd, frame
 
 
 class Stream:

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.worlds import ClientError
-from splitbrain.harness.worlds.clients import MODULE, ClientHost
-from splitbrain.harness.worlds.netns import Netns
+from splitbrain.harness.worlds.netns.cluster import Netns
+from splitbrain.harness.worlds.real.client_proxy import MODULE, ClientHost
 from tests.worlds import odd_clients as odd
 
 ROOT = Path(__file__).parents[2]
@@ -169,7 +169,7 @@ def test_after_the_process_of_clients_has_ended_the_next_client_gets_another(tmp
 
 def test_the_process_of_clients_needs_no_library() -> None:
     """On a host that has nothing but Python, each would have to be brought."""
-    load = "import sys, splitbrain.harness.worlds.client_host"
+    load = "import sys, splitbrain.harness.worlds.node.client_host"
     loaded = f"{load}; print(*{{name.partition('.')[0] for name in sys.modules}})"
     done = subprocess.run(
         [sys.executable, "-S", "-c", loaded], cwd=ROOT, capture_output=True, text=True, check=True

@@ -18,7 +18,7 @@ import pytest
 from splitbrain.harness.worlds import RIGHT, InjectionError, Skew, conformance
 from splitbrain.harness.worlds.clocks import ptrace, vdso
 from splitbrain.harness.worlds.clocks.node import Clock
-from splitbrain.harness.worlds.netns import Netns, NetnsCluster
+from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
 
 SECONDS = 30.0
 """More than anything here takes, and less than any clock is set off."""

@@ -11,7 +11,7 @@ import pytest
 
 from splitbrain.harness.worlds import Exit, Link, SetupError, conformance
 from splitbrain.harness.worlds.conformance import suite
-from splitbrain.harness.worlds.netns import Netns, NetnsCluster
+from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
 
 
 def cuts_both_ways(cluster: NetnsCluster) -> None:

@@ -15,10 +15,11 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness.worlds import conformance, fuse, rot, unsynced
-from splitbrain.harness.worlds.netns import Netns, NetnsCluster
-from splitbrain.harness.worlds.on_disks import DISKS
-from splitbrain.harness.worlds.unsynced import SECTOR_BYTES, Content, Names
+from splitbrain.harness.worlds import conformance
+from splitbrain.harness.worlds.disk import corruption, fuse, unsynced
+from splitbrain.harness.worlds.disk.unsynced import SECTOR_BYTES, Content, Names
+from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
+from splitbrain.harness.worlds.real.disk_faults import DISKS
 from tests.privileges import require_fuse
 from tests.worlds.lent import Lent
 from tests.worlds.power_cuts import is_between
@@ -242,7 +243,7 @@ def test_a_log_rots_where_it_is_written_however_much_of_it_is_preallocated(tmp_p
     log.write_bytes(b"x" * 3000 + bytes(3000) + b"x")
     os.truncate(log, 1 << 40)  # more than anybody can read
     done = subprocess.run(
-        [sys.executable, rot.__file__, "rot", tmp_path, "*"], capture_output=True, text=True
+        [sys.executable, corruption.__file__, "rot", tmp_path, "*"], capture_output=True, text=True
     )
     assert done.stdout.endswith(" of log"), done.stderr
     assert int(done.stdout.split()[1]) <= 6000

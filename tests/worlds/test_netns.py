@@ -17,11 +17,14 @@ from typing import Any
 import pytest
 import uvloop
 
-from splitbrain.harness.worlds import InjectionError, SetupError, conformance, netns, netns_init, netns_node
-from splitbrain.harness.worlds.netns import Netns, NetnsCluster
-from splitbrain.harness.worlds.on_disks import DISKS
-from splitbrain.harness.worlds.on_hosts import CLOCKS
-from splitbrain.harness.worlds.reset import RESETS
+from splitbrain.harness.worlds import InjectionError, SetupError, conformance
+from splitbrain.harness.worlds.links.reset import RESETS
+from splitbrain.harness.worlds.netns import cluster as netns
+from splitbrain.harness.worlds.netns import hub
+from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
+from splitbrain.harness.worlds.node import init
+from splitbrain.harness.worlds.real.cluster import CLOCKS
+from splitbrain.harness.worlds.real.disk_faults import DISKS
 from tests.privileges import require_root
 from tests.worlds.lent import Lent
 
@@ -181,7 +184,7 @@ def test_five_hundred_clients_connect_at_once(tmp_path: Path) -> None:
 
 SIX = """
 import socket
-from splitbrain.harness.worlds.reset import reset
+from splitbrain.harness.worlds.links.reset import reset
 server = socket.create_server(("::", 0), family=socket.AF_INET6, dualstack_ipv6=True)
 client = socket.socket(socket.AF_INET6)
 client.connect(("::ffff:127.0.0.1", server.getsockname()[1]))
@@ -343,9 +346,9 @@ def test_it_names_the_setting_that_forbids_user_namespaces(
     monkeypatch: pytest.MonkeyPatch, setting: str, value: str, remedy: str
 ) -> None:
     # The settings exist only on kernels of Debian and Ubuntu, and only a real root may change them.
-    monkeypatch.setattr(netns_init, "_reads", lambda path, wanted: path.endswith(setting) and wanted == value)
+    monkeypatch.setattr(hub, "_reads", lambda path, wanted: path.endswith(setting) and wanted == value)
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
-    with pytest.raises(netns_init.Impossible, match=remedy), netns_init._attempt("make a user namespace"):
+    with pytest.raises(hub.Impossible, match=remedy), hub._attempt("make a user namespace"):
         raise PermissionError(errno.EPERM, "Operation not permitted")
 
 
@@ -375,8 +378,8 @@ def test_an_impossible_world_is_an_error_that_names_the_worlds_that_remain(
 def test_a_node_without_process_ids_of_its_own_signals_nobody() -> None:
     """All would be the whole machine."""
     control, other = socket.socketpair()
-    with control, other, pytest.raises(netns_node.Refused, match="the whole machine"):
-        netns_node._Node(control, netns_node._spawn_as, None)._signal_all(signal.SIGCONT)
+    with control, other, pytest.raises(init.Refused, match="the whole machine"):
+        init._Node(control, init._spawn_as, None)._signal_all(signal.SIGCONT)
 
 
 # Clients outside

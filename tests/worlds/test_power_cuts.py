@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.worlds.netns import Netns
+from splitbrain.harness.worlds.netns.cluster import Netns
 from tests.privileges import require_fuse
 from tests.worlds import power_cuts
 

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from splitbrain.harness.worlds import PLENTY, Scarcity, scarcity
-from splitbrain.harness.worlds.scarcity import Shortage
+from splitbrain.harness.worlds import PLENTY, Scarcity, resources
+from splitbrain.harness.worlds.resources import Shortage
 
 PARENT = "ulimit -Sn 100; echo; read line; sleep 1000 & echo $!; wait"
 """Has a child once it is told to."""
@@ -33,7 +33,7 @@ def test_who_is_born_while_there_is_little_has_as_much_as_its_parent_when_there_
 ) -> None:
     assert parent.stdin is not None and parent.stdout is not None
     family = {parent.pid}
-    monkeypatch.setattr(scarcity, "_processes", lambda: set(family))
+    monkeypatch.setattr(resources, "_processes", lambda: set(family))
     shortage = Shortage(lambda number: None)
     shortage.set(Scarcity(descriptors=20))
     print(file=parent.stdin, flush=True)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.worlds import InjectionError, Shape
-from splitbrain.harness.worlds.netns import Netns, NetnsCluster, _children
+from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster, _children
 from tests import sessions
 
 ROOT = Path(__file__).parents[2]

@@ -19,15 +19,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NoReturn
 
-from splitbrain.harness.worlds import Completed, Exit, InjectionError, SetupError, fence
+from splitbrain.harness.worlds import Completed, Exit, InjectionError, SetupError
 from splitbrain.harness.worlds.docker import images
-from splitbrain.harness.worlds.docker.carrier import HarnessEnd
 from splitbrain.harness.worlds.docker.engine import ADOPTED, HUB, Engine
 from splitbrain.harness.worlds.docker.local import SOCKET
 from splitbrain.harness.worlds.docker.on_engine import CAPABILITIES, OnEngine
-from splitbrain.harness.worlds.netns_control import Host
-from splitbrain.harness.worlds.reset import RESETS
-from splitbrain.harness.worlds.threads import on_thread
+from splitbrain.harness.worlds.links.reset import RESETS
+from splitbrain.harness.worlds.node.framing import HarnessEnd
+from splitbrain.harness.worlds.real import dial_guard
+from splitbrain.harness.worlds.real.control import Host
+from splitbrain.harness.worlds.real.threads import on_thread
 
 _USUAL_SOCKET = "/var/run/docker.sock"
 """Where an engine's own machine has it, if this one is another."""
@@ -152,7 +153,7 @@ class AdoptedCluster(OnEngine):
     def _leave(self) -> None:
         """Wait until the hub has undone everything, and see that it has."""
         for address in self._addresses.values():
-            fence.take_down(f"{address}.")
+            dial_guard.take_down(f"{address}.")
         for attached in self._attached.values():
             attached.close()
         with self._engine.complaints("remove what the run had (splitbrain clean --machines will)"):
@@ -239,10 +240,10 @@ class AdoptedCluster(OnEngine):
             "IPAddress"
         ]:
             if node in self._addresses:
-                fence.take_down(f"{self._addresses[node]}.")
+                dial_guard.take_down(f"{self._addresses[node]}.")
             self._addresses[node] = address
             self._located.add(node)
-            fence.put_up(f"{address}.")
+            dial_guard.put_up(f"{address}.")
         pid = container["State"]["Pid"]
         await self._request_hub({"op": "found", "node": self._index[node], "pid": pid})
 

@@ -15,18 +15,20 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
-from splitbrain.harness.worlds import DEFAULT_PACKAGES, Completed, SetupError, fence, fuse
+from splitbrain.harness.worlds import DEFAULT_PACKAGES, Completed, SetupError
+from splitbrain.harness.worlds.disk import fuse
 from splitbrain.harness.worlds.docker import images, leftovers
 from splitbrain.harness.worlds.docker.adopted import AdoptedCluster
-from splitbrain.harness.worlds.docker.carrier import HarnessEnd
 from splitbrain.harness.worlds.docker.engine import HUB, RUN, Engine
 from splitbrain.harness.worlds.docker.on_engine import CAPABILITIES, OnEngine
-from splitbrain.harness.worlds.netns_control import Host
-from splitbrain.harness.worlds.on_disks import DISKS, ROT
-from splitbrain.harness.worlds.on_hosts import CLOCKS
-from splitbrain.harness.worlds.reset import RESETS
-from splitbrain.harness.worlds.scarcity import SCARCITY
-from splitbrain.harness.worlds.threads import on_thread
+from splitbrain.harness.worlds.links.reset import RESETS
+from splitbrain.harness.worlds.node.framing import HarnessEnd
+from splitbrain.harness.worlds.real import dial_guard
+from splitbrain.harness.worlds.real.cluster import CLOCKS
+from splitbrain.harness.worlds.real.control import Host
+from splitbrain.harness.worlds.real.disk_faults import DISKS, ROT
+from splitbrain.harness.worlds.real.threads import on_thread
+from splitbrain.harness.worlds.resources import SCARCITY
 
 _Result = TypeVar("_Result")
 
@@ -259,7 +261,7 @@ class DockerCluster(OnEngine):
                     raise
             else:
                 self._addresses = addresses
-                fence.put_up(addresses)
+                dial_guard.put_up(addresses)
                 return
 
     def _start_nodes(self) -> list[Future[tuple[HarnessEnd, Any]]]:
@@ -307,7 +309,7 @@ class DockerCluster(OnEngine):
     def _remove_all(self) -> None:
         """Each container ends with what it is attached to; the hub takes its rules along."""
         if self._addresses:
-            fence.take_down(self._addresses)
+            dial_guard.take_down(self._addresses)
         for attached in self._attached.values():
             attached.close()
         with self._engine.complaints("remove what the run had (splitbrain clean --machines will)"):

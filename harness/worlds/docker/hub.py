@@ -35,13 +35,15 @@ import sys
 import time
 from pathlib import Path
 
-from splitbrain.harness.worlds import fuse, netem, reset
-from splitbrain.harness.worlds.bridge import Bridge, Port, shaped_by
 from splitbrain.harness.worlds.clocks import vdso
-from splitbrain.harness.worlds.docker import carrier, faults
+from splitbrain.harness.worlds.disk import fuse
+from splitbrain.harness.worlds.docker import faults
 from splitbrain.harness.worlds.docker.local import EngineError, LocalEngine
-from splitbrain.harness.worlds.nft import Nftables, NftablesError
-from splitbrain.harness.worlds.switch import Switch
+from splitbrain.harness.worlds.links import netem, reset
+from splitbrain.harness.worlds.links.bridge import Bridge, Port, shaped_by
+from splitbrain.harness.worlds.links.nft import Nftables, NftablesError
+from splitbrain.harness.worlds.links.switch import Switch
+from splitbrain.harness.worlds.node import framing
 
 _TABLE = "splitbrain_"
 """How the name of a run's rules begins."""
@@ -64,10 +66,10 @@ def main() -> None:
             os.makedirs(faults.FOLDER)
             LocalEngine().inspect_container(name)  # or it could not undo anything
             switch = Switch()
-            carrier.serve(network(), lambda control: _keep(control, name, switch))
+            framing.serve(network(), lambda control: _keep(control, name, switch))
         case _:
             switch = Switch()
-            carrier.serve(network(), lambda control: serve(control, switch))
+            framing.serve(network(), lambda control: serve(control, switch))
 
 
 def network() -> str:
@@ -116,7 +118,7 @@ def serve(control: socket.socket, switch: Switch | None = None) -> None:
 def _received(control: socket.socket) -> bytes:
     """The next request; nothing once the harness is gone, whatever it has left unread."""
     try:
-        return control.recv(carrier.MESSAGE_BYTES_MAX)
+        return control.recv(framing.MESSAGE_BYTES_MAX)
     except OSError:
         return b""
 

@@ -21,8 +21,9 @@ from typing import IO
 
 from splitbrain import ROOT
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.docker import buildkit, dockerignore, machine, packages
+from splitbrain.harness.worlds.docker import buildkit, dockerignore, packages
 from splitbrain.harness.worlds.docker.engine import IMAGE, Engine
+from splitbrain.harness.worlds.real import bundle as machine
 
 _OWN = "splitbrain"
 _FOREIGN = "splitbrain-with"

@@ -14,9 +14,8 @@ import os
 import sys
 from pathlib import Path
 
-from splitbrain.harness.worlds import netns_node
-from splitbrain.harness.worlds.docker import carrier
-from splitbrain.harness.worlds.power import Machine
+from splitbrain.harness.worlds.node import framing, init
+from splitbrain.harness.worlds.node.power import Machine
 
 
 def main() -> None:
@@ -27,7 +26,7 @@ def main() -> None:
     interface = Path("/sys/class/net/eth0")
     port = int((interface / "iflink").read_text()), (interface / "address").read_text().strip()
     damage = Machine("data") if disk else None
-    carrier.serve(port, lambda control: netns_node.serve(control, netns_node.spawn_by_root, damage))
+    framing.serve(port, lambda control: init.serve(control, init.spawn_by_root, damage))
 
 
 if __name__ == "__main__":

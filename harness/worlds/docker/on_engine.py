@@ -13,15 +13,16 @@ from typing import Any
 
 from splitbrain import ROOT
 from splitbrain.harness import worlds
-from splitbrain.harness.worlds import InjectionError, Link, SetupError, Shape, fence, shapes
-from splitbrain.harness.worlds.clients import ClientHost
-from splitbrain.harness.worlds.docker import hub, images, machine
-from splitbrain.harness.worlds.docker.carrier import HarnessEnd, read_frame
+from splitbrain.harness.worlds import InjectionError, Link, SetupError, Shape, shapes
+from splitbrain.harness.worlds.docker import hub, images
 from splitbrain.harness.worlds.docker.engine import HUB, Attached, Engine, name_of
-from splitbrain.harness.worlds.netns_control import Channel, numbered, shaped
-from splitbrain.harness.worlds.on_disks import OnDisks
-from splitbrain.harness.worlds.reset import Stream
-from splitbrain.harness.worlds.threads import on_thread
+from splitbrain.harness.worlds.links.reset import Stream
+from splitbrain.harness.worlds.node.framing import HarnessEnd, read_frame
+from splitbrain.harness.worlds.real import bundle, dial_guard
+from splitbrain.harness.worlds.real.client_proxy import ClientHost
+from splitbrain.harness.worlds.real.control import Channel, numbered, shaped
+from splitbrain.harness.worlds.real.disk_faults import OnDisks
+from splitbrain.harness.worlds.real.threads import on_thread
 
 CAPABILITIES = shapes.KERNELS | {"commands", "clients", "users", "kill", "pause", "cut"}
 
@@ -169,9 +170,9 @@ class OnEngine(OnDisks):
         if self._hub_network != hub.network():
             sock = await on_thread(self._relay, self.address(node), port)
         else:
-            sock = fence.Inside(socket.AF_INET, socket.SOCK_STREAM)
+            sock = dial_guard.Inside(socket.AF_INET, socket.SOCK_STREAM)
         try:
-            if isinstance(sock, fence.Inside):
+            if isinstance(sock, dial_guard.Inside):
                 sock.setblocking(False)
                 await loop.sock_connect(sock, (self.address(node), port))
             return await loop.create_connection(factory, sock=sock)
@@ -209,7 +210,7 @@ class OnEngine(OnDisks):
         # The run's own folder tells another machine's files from this one's.
         host["mounts"] = [
             {"Type": "bind", "Source": path, "Target": path, "ReadOnly": True}
-            for path in [*machine.folders_of_libraries(), str(self._directory)]
+            for path in [*bundle.folders_of_libraries(), str(self._directory)]
         ]
         try:
             attached = self._attach(

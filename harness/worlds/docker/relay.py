@@ -42,7 +42,7 @@ def _relay() -> None:
 
 
 def _host_clients() -> None:
-    from splitbrain.harness.worlds import client_host
+    from splitbrain.harness.worlds.node import client_host
 
     ours, theirs = socket.socketpair()
     # What a client prints must not come where the harness reads its answers.

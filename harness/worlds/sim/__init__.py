@@ -21,9 +21,9 @@ from typing import Any, TypeVar
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.sim.cluster import SIM_CAPABILITIES, SimCluster
 from splitbrain.harness.worlds.sim.departures import Departure, Departures
-from splitbrain.harness.worlds.sim.fences import fences
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.output import output
+from splitbrain.harness.worlds.sim.sandbox import fences
 from splitbrain.harness.worlds.sim.watchdog import watched
 
 _Result = TypeVar("_Result")

@@ -38,8 +38,7 @@ from splitbrain.harness.worlds import (
     Skew,
     cannot,
 )
-from splitbrain.harness.worlds.scarcity import SCARCITY, Scarcity
-from splitbrain.harness.worlds.sim.chance import Stream
+from splitbrain.harness.worlds.resources import SCARCITY, Scarcity
 from splitbrain.harness.worlds.sim.clock import Clock
 from splitbrain.harness.worlds.sim.departures import Departures
 from splitbrain.harness.worlds.sim.disk import Disk
@@ -50,6 +49,7 @@ from splitbrain.harness.worlds.sim.network import Network, ProcessNetwork
 from splitbrain.harness.worlds.sim.output import Log
 from splitbrain.harness.worlds.sim.process import Details, Process, harness_context
 from splitbrain.harness.worlds.sim.programs import Ports, Program, Telling, Watch, started_by
+from splitbrain.harness.worlds.sim.randomness import Stream
 
 SIM_CAPABILITIES = frozenset(CAPABILITIES) - {
     *("commands", "clients", "users", "clock reading"),

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from splitbrain.harness.worlds import ORDINARY, Shape
-from splitbrain.harness.worlds.sim.chance import Stream
+from splitbrain.harness.worlds.sim.randomness import Stream
 
 Kind = Literal["lost", "twice", "late"]
 

@@ -32,10 +32,10 @@ from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from splitbrain.harness.worlds import ORDINARY, CrashStep, DiskCondition, Shape
-from splitbrain.harness.worlds.sim.chance import Stream
 from splitbrain.harness.worlds.sim.departures import Departures
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.process import Process
+from splitbrain.harness.worlds.sim.randomness import Stream
 
 MILLISECOND = 1_000_000
 

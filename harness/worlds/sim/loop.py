@@ -40,7 +40,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from splitbrain.harness.worlds import WorldError
-from splitbrain.harness.worlds.sim import graveyard
+from splitbrain.harness.worlds.sim import reaper
 from splitbrain.harness.worlds.sim.endpoints import Endpoints
 from splitbrain.harness.worlds.sim.process import (
     CURRENT,
@@ -515,7 +515,7 @@ class SimulatedLoop(Endpoints):
             self._dead += [task for task in left if not task.done()]
         self._over = True
         tasks = [dead for dead in self._dead if isinstance(dead, Task)]
-        graveyard.drop(task.get_coro() for task in tasks)
+        reaper.drop(task.get_coro() for task in tasks)
         for task in tasks:
             task._log_destroy_pending = False  # type: ignore[attr-defined]
         self._dead.clear()

@@ -22,12 +22,12 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Any
 
 from splitbrain.harness.worlds import ORDINARY, Link, Shape
-from splitbrain.harness.worlds.sim.chance import Stream
 from splitbrain.harness.worlds.sim.departures import Departures
 from splitbrain.harness.worlds.sim.endpoints import no_route, no_such_host
 from splitbrain.harness.worlds.sim.hosts import ANY_ADDRESS, LOCAL_ADDRESS, Host, Wire
 from splitbrain.harness.worlds.sim.loop import Callback, SimulatedLoop
 from splitbrain.harness.worlds.sim.process import Process, current_process, harness_context
+from splitbrain.harness.worlds.sim.randomness import Stream
 from splitbrain.harness.worlds.sim.streams import End
 
 Address = tuple[str, int]

@@ -53,9 +53,9 @@ from splitbrain.harness.raised import raised
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.sim.clock import Clock
 from splitbrain.harness.worlds.sim.disk import ProcessDisk
-from splitbrain.harness.worlds.sim.fences import Started
 from splitbrain.harness.worlds.sim.network import ProcessNetwork
 from splitbrain.harness.worlds.sim.process import Process, current_process
+from splitbrain.harness.worlds.sim.sandbox import Started
 
 NOTHING_RUN_EXIT_CODE = 64
 """Of a script that has no `asyncio.run` (sysexits.h: EX_USAGE)."""

@@ -5,8 +5,9 @@ from __future__ import annotations
 import io
 from typing import NamedTuple
 
-from splitbrain.harness.worlds import fuse, reset
 from splitbrain.harness.worlds.clocks import vdso
+from splitbrain.harness.worlds.disk import fuse
+from splitbrain.harness.worlds.links import reset
 from splitbrain.harness.worlds.ssh import boot, own_clock, shaping
 
 

@@ -29,32 +29,25 @@ from splitbrain.harness.worlds import (
     Shape,
     Skew,
     cannot,
-    clients,
     shapes,
 )
-from splitbrain.harness.worlds.clients import ClientHost
 from splitbrain.harness.worlds.docker import packages
-from splitbrain.harness.worlds.docker.carrier import HarnessEnd, read_frame
-from splitbrain.harness.worlds.netns_control import Host, numbered
-from splitbrain.harness.worlds.on_disks import DISKS, ROT, OnDisks
-from splitbrain.harness.worlds.on_hosts import CLOCKS
-from splitbrain.harness.worlds.reset import RESETS
-from splitbrain.harness.worlds.scarcity import SCARCITY
-from splitbrain.harness.worlds.ssh import (
-    abilities,
-    delivery,
-    hosts,
-    keeper,
-    leftovers,
-    lending,
-    program,
-    shaping,
-)
+from splitbrain.harness.worlds.links.reset import RESETS
+from splitbrain.harness.worlds.node.framing import HarnessEnd, read_frame
+from splitbrain.harness.worlds.real import client_proxy
+from splitbrain.harness.worlds.real.client_proxy import ClientHost
+from splitbrain.harness.worlds.real.cluster import CLOCKS
+from splitbrain.harness.worlds.real.control import Host, numbered
+from splitbrain.harness.worlds.real.disk_faults import DISKS, ROT, OnDisks
+from splitbrain.harness.worlds.real.threads import made_on_thread, on_thread
+from splitbrain.harness.worlds.resources import SCARCITY
+from splitbrain.harness.worlds.ssh import abilities, hosts, leftovers, program, shaping, upload
+from splitbrain.harness.worlds.ssh import client_proxy as lending
+from splitbrain.harness.worlds.ssh import watchdog as keeper
 from splitbrain.harness.worlds.ssh.abilities import Lacking
 from splitbrain.harness.worlds.ssh.connection import Lost, Remote, as_socket, close
 from splitbrain.harness.worlds.ssh.line import Line, Over
 from splitbrain.harness.worlds.ssh.program import Order, Program
-from splitbrain.harness.worlds.threads import made_on_thread, on_thread
 
 _Result = TypeVar("_Result")
 
@@ -178,7 +171,7 @@ def _lacking(there: tuple[hosts.Host, ...], own_clocks: bool) -> Sequence[Lackin
     def ask(host: hosts.Host) -> Lacking:
         remote = Remote(host.name, host)
         try:
-            order = Order([delivery.harness()], abilities.__name__, own_clocks)
+            order = Order([upload.harness()], abilities.__name__, own_clocks)
             return Lacking(*program.begin(remote, lambda said: order, lambda line: None).hear())
         except Lost as error:
             remote.fail(str(error))
@@ -219,9 +212,9 @@ class _Machine:
     """The Python packages that the system needs there."""
 
     @cached_property
-    def agent(self) -> Sequence[delivery.Folder]:
+    def agent(self) -> Sequence[upload.Folder]:
         """What this project's agent needs there."""
-        return delivery.agent(), delivery.libraries(self.wanted, self.kind)
+        return upload.agent(), upload.libraries(self.wanted, self.kind)
 
 
 class SshCluster(OnDisks):
@@ -314,7 +307,7 @@ class SshCluster(OnDisks):
                 ports = sorted({host["port"], *(one.host.port for one in self._remotes.values())})
                 order = {"run": self.run_name, "again": again, "home": self.home(node), "ports": ports}
                 order |= {"gone": keeper.GONE_SECONDS, "disk": self._disks, "own clock": self._own_clocks}
-                return Order([delivery.harness()], "splitbrain.harness.worlds.ssh.keeper", order)
+                return Order([upload.harness()], "splitbrain.harness.worlds.ssh.watchdog", order)
 
             patience = {"patience": keeper.SILENT_SECONDS} if again else {}
             return program.begin(remote, plan, self._tell, **patience)
@@ -585,7 +578,7 @@ class SshCluster(OnDisks):
         ours, theirs = socket.socketpair()
         with theirs, log.open("ab") as file:
             self._local = subprocess.Popen(  # noqa: ASYNC220 (a moment, once)
-                [sys.executable, "-m", clients.MODULE, str(theirs.fileno())],
+                [sys.executable, "-m", client_proxy.MODULE, str(theirs.fileno())],
                 env={**os.environ, "PYTHONPATH": str(ROOT)},
                 pass_fds=[theirs.fileno()],
                 stdin=subprocess.DEVNULL,
@@ -598,6 +591,6 @@ class SshCluster(OnDisks):
     def _visit(self, node: str) -> socket.socket:
         """Start a process of clients on the node's host."""
         remote, kind = self._remotes[node], self._machines[node].kind
-        order = Order([delivery.harness()], "splitbrain.harness.worlds.ssh.visit")
+        order = Order([upload.harness()], "splitbrain.harness.worlds.ssh.client_host")
         visit = program.insist(remote, lambda: program.begin(remote, lambda host: order, self._tell))
         return lending.as_socket(visit, kind, self._directory / "clients.log")

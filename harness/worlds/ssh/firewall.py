@@ -14,7 +14,7 @@ import subprocess
 from collections.abc import Sequence
 from typing import Protocol
 
-from splitbrain.harness.worlds.nft import Nftables, NftablesError
+from splitbrain.harness.worlds.links.nft import Nftables, NftablesError
 from splitbrain.harness.worlds.ssh import iptables
 
 _NAME = "splitbrain_"

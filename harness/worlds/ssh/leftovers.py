@@ -16,7 +16,7 @@ from urllib.parse import quote
 import msgspec
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.ssh import delivery, program
+from splitbrain.harness.worlds.ssh import program, upload
 from splitbrain.harness.worlds.ssh.connection import Lost, Remote
 from splitbrain.harness.worlds.ssh.hosts import Host, library
 from splitbrain.harness.worlds.ssh.program import Order
@@ -69,4 +69,4 @@ def clean(chosen: Sequence[Host] | None, tell: Callable[[str], None]) -> Iterato
 
 
 def _sweep(there: Mapping[str, Any]) -> Order:
-    return Order([delivery.harness()], "splitbrain.harness.worlds.ssh.sweep")
+    return Order([upload.harness()], "splitbrain.harness.worlds.ssh.sweep")

@@ -12,10 +12,10 @@ from collections.abc import Callable
 from typing import Any
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.ssh import keeper
+from splitbrain.harness.worlds.ssh import watchdog
 from splitbrain.harness.worlds.ssh.connection import Lost, Remote, close, send
-from splitbrain.harness.worlds.ssh.lasting import Lasting
 from splitbrain.harness.worlds.ssh.program import Program
+from splitbrain.harness.worlds.ssh.resumable_stream import Lasting
 
 _CHUNK_BYTES = 1 << 16
 _AGAIN_SECONDS = 0.2
@@ -85,13 +85,13 @@ class Line:
             data = self._hear()
             with self._lock:
                 heard = self._line.hear(data) if data else b""
-                if time.monotonic() - self._signed > keeper.SIGN_SECONDS:
+                if time.monotonic() - self._signed > watchdog.SIGN_SECONDS:
                     self._signed = time.monotonic()
                     self._line.give_sign()
                 self._speak()
             if heard:
                 return heard
-            if time.monotonic() - self._heard > keeper.SILENT_SECONDS:
+            if time.monotonic() - self._heard > watchdog.SILENT_SECONDS:
                 self._remote.drop()  # it would be in the way of another
                 data = b""
             if data == b"":
@@ -132,7 +132,7 @@ class Line:
             try:
                 self._take_up(self._again())
             except (Lost, SetupError, Over) as error:
-                gone = self._closing or time.monotonic() - began > keeper.GONE_SECONDS
+                gone = self._closing or time.monotonic() - began > watchdog.GONE_SECONDS
                 if gone or isinstance(error, Over):
                     self._lost = True
                     why = str(error).removeprefix(f"{self._remote}: ")
@@ -147,7 +147,7 @@ class Line:
     def _take_up(self, program: Program) -> None:
         with self._lock:
             self._channel = program.channel
-            self._channel.settimeout(keeper.SIGN_SECONDS)
+            self._channel.settimeout(watchdog.SIGN_SECONDS)
             self._heard = time.monotonic()
             self._line.connect()
             self._received += self._line.hear(program.rest())

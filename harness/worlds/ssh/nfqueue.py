@@ -19,7 +19,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from splitbrain.harness.worlds import linux
-from splitbrain.harness.worlds.passage import Passage, damaged
+from splitbrain.harness.worlds.links.packet_fate import Passage, damaged
 from splitbrain.harness.worlds.shapes import Shape
 from splitbrain.harness.worlds.ssh import iptables
 

@@ -26,9 +26,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NoReturn
 
-from splitbrain.harness.worlds import linux, netns_node
-from splitbrain.harness.worlds.docker import carrier
-from splitbrain.harness.worlds.power import Machine
+from splitbrain.harness.worlds import linux
+from splitbrain.harness.worlds.node import framing, init
+from splitbrain.harness.worlds.node.power import Machine
 from splitbrain.harness.worlds.ssh import firewall, own_clock, shaping
 
 _SIOCGIFCONF = 0x8912
@@ -45,7 +45,7 @@ def live(run: str, home: str, ports: list[int], disk: bool) -> NoReturn:
     linux.mount("proc", "/proc", "proc")
     os.chdir(home)
     damage = _Damage(run, ports, disk)
-    carrier.serve(None, lambda control: netns_node.serve(control, netns_node.spawn_by_root, damage))
+    framing.serve(None, lambda control: init.serve(control, init.spawn_by_root, damage))
     sys.exit("the node's init does not return")
 
 
@@ -83,13 +83,13 @@ class _Damage:
                 own_clock.set_off(request["offset"])
             case "knock":
                 if closed := _closed(request["doors"]):
-                    raise netns_node.Refused(" ".join(closed))
+                    raise init.Refused(" ".join(closed))
             case "write":
                 _write(Path(request["path"]), base64.b64decode(request["data"]), request["more"])
             case _ if self._machine is not None:
                 return self._machine.inflict(request)
             case op:
-                raise netns_node.Refused(f"unknown request {op!r}")
+                raise init.Refused(f"unknown request {op!r}")
         return None
 
     def heal(self) -> None:

@@ -15,10 +15,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
-from splitbrain.harness.worlds.ssh import boot, keeper
+from splitbrain.harness.worlds.ssh import boot, watchdog
 from splitbrain.harness.worlds.ssh.connection import CONNECT_SECONDS, Lost, Remote, close, send
-from splitbrain.harness.worlds.ssh.delivery import Folder
 from splitbrain.harness.worlds.ssh.hosts import Host
+from splitbrain.harness.worlds.ssh.upload import Folder
 
 _Result = TypeVar("_Result")
 
@@ -158,7 +158,7 @@ def begin(
 def insist(remote: Remote, attempt: Callable[[], _Result]) -> _Result:
     """Repeat what a lost connection has interrupted, for as long as the run lasts without one. SetupError if
     it stays away."""
-    deadline = time.monotonic() + keeper.GONE_SECONDS
+    deadline = time.monotonic() + watchdog.GONE_SECONDS
     while True:
         try:
             return attempt()

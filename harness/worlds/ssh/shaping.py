@@ -14,7 +14,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import takewhile
 from typing import Any
 
-from splitbrain.harness.worlds import linux, netem
+from splitbrain.harness.worlds import linux
+from splitbrain.harness.worlds.links import netem
 from splitbrain.harness.worlds.shapes import PROTOCOLS, Protocol
 from splitbrain.harness.worlds.ssh import nfqueue
 

@@ -6,23 +6,23 @@ import contextlib
 import io
 import os
 
-from splitbrain.harness.worlds.ssh import boot, firewall, keeper, node
+from splitbrain.harness.worlds.ssh import boot, firewall, node, watchdog
 
 
 def main(control: io.FileIO, arguments: None) -> None:
-    keeper.take_over("clean")
-    if os.path.exists(keeper.HOMES):
+    watchdog.take_over("clean")
+    if os.path.exists(watchdog.HOMES):
         try:
-            keeper.claim_homes()
+            watchdog.claim_homes()
         except OSError as error:
-            raise keeper.Refused(str(error)) from None
+            raise watchdog.Refused(str(error)) from None
     runs = firewall.runs()
     for run in runs:
         node.heal(run)
     removed = [f"cuts of run {run}" for run in runs]
-    for folder in (keeper.HOMES, boot.CACHE, keeper.RUN_FOLDER):
+    for folder in (watchdog.HOMES, boot.CACHE, watchdog.RUN_FOLDER):
         if os.path.exists(folder):
-            keeper.empty(folder)
+            watchdog.empty(folder)
             with contextlib.suppress(OSError):  # a mount point stays
                 os.rmdir(folder)
             removed.append(folder)

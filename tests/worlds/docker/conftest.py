@@ -12,8 +12,9 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness.worlds.docker import images, machine
+from splitbrain.harness.worlds.docker import images
 from splitbrain.harness.worlds.docker.engine import Engine
+from splitbrain.harness.worlds.real import bundle
 from tests.worlds.docker.private_engine import PrivateEngine
 
 OnTheEnginesMachine = Callable[[Coroutine[Any, Any, None]], None]
@@ -84,9 +85,9 @@ def other_image(tmp_path: Path) -> Callable[..., Path]:
         folder = tmp_path / "image"
         folder.mkdir()
         found = [path for path in map(shutil.which, ("sh", "cat", "ls", *programs)) if path]
-        _, libraries = machine.libraries(found)
+        _, libraries = bundle.libraries(found)
         with tarfile.open(folder / "root.tar", "w") as tar:
-            machine.pack(tar, "", [*found, *libraries, "/etc/passwd"])
+            bundle.pack(tar, "", [*found, *libraries, "/etc/passwd"])
         (folder / "Dockerfile").write_text(
             "FROM scratch\nADD root.tar /\nENV KIND=other PATH=/usr/bin:/bin\n"
         )

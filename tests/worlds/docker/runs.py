@@ -45,7 +45,7 @@ def clean() -> str:
 
 def cuts(engine: PrivateEngine) -> list[str]:
     """The tables of the engine's machine that are ours."""
-    code = "from splitbrain.harness.worlds.nft import Nftables; print(Nftables().run('list tables'))"
+    code = "from splitbrain.harness.worlds.links.nft import Nftables; print(Nftables().run('list tables'))"
     listed = subprocess.run(
         engine.inside([sys.executable, "-c", code]), cwd=ROOT, capture_output=True, text=True, check=True
     )

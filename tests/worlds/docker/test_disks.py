@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.harness.worlds import conformance
 from splitbrain.harness.worlds.docker.cluster import Docker
-from splitbrain.harness.worlds.on_disks import DISKS, ROT
+from splitbrain.harness.worlds.real.disk_faults import DISKS, ROT
 from tests.worlds.docker.conftest import OnTheEnginesMachine
 from tests.worlds.lent import Lent
 

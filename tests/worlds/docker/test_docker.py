@@ -17,10 +17,10 @@ import pytest
 
 from splitbrain.harness.worlds import InjectionError, SetupError, conformance
 from splitbrain.harness.worlds.docker.cluster import Docker, DockerCluster
-from splitbrain.harness.worlds.netns import Netns
-from splitbrain.harness.worlds.on_hosts import CLOCKS
-from splitbrain.harness.worlds.reset import RESETS
-from splitbrain.harness.worlds.scarcity import SCARCITY
+from splitbrain.harness.worlds.links.reset import RESETS
+from splitbrain.harness.worlds.netns.cluster import Netns
+from splitbrain.harness.worlds.real.cluster import CLOCKS
+from splitbrain.harness.worlds.resources import SCARCITY
 from tests.privileges import require_root
 from tests.worlds.docker.conftest import OnTheEnginesMachine
 from tests.worlds.docker.private_engine import PrivateEngine

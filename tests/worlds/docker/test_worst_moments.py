@@ -19,10 +19,11 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.docker import carrier, faults, hub, leftovers, local, warden
+from splitbrain.harness.worlds.docker import faults, hub, leftovers, local, supervisor
 from splitbrain.harness.worlds.docker.adopted import AdoptedCluster, Found
 from splitbrain.harness.worlds.docker.engine import ADOPTED, HUB, RUN, Engine
-from splitbrain.harness.worlds.nft import NftablesError
+from splitbrain.harness.worlds.links.nft import NftablesError
+from splitbrain.harness.worlds.node import framing
 
 ROOT = Path(__file__).parents[2]
 
@@ -79,8 +80,8 @@ def test_the_hub_takes_its_rules_along_though_an_answer_is_on_its_way(last: Any)
     killed there."""
     port = [1, "02:00:00:00:00:01"]
     boot = {"op": "boot", "run": "r", "ports": [[port], [port]]}
-    frames = b"".join(carrier.frame(0, json.dumps([[], json.dumps(one)]).encode()) for one in (boot, last))
-    code = "from splitbrain.harness.worlds.nft import Nftables; print(Nftables().run('list tables'))"
+    frames = b"".join(framing.frame(0, json.dumps([[], json.dumps(one)]).encode()) for one in (boot, last))
+    code = "from splitbrain.harness.worlds.links.nft import Nftables; print(Nftables().run('list tables'))"
     python = f'"{sys.executable}"'
     script = f'{python} -m splitbrain.harness.worlds.docker.hub >/dev/null; {python} -c "{code}"'
     done = subprocess.run(
@@ -280,8 +281,8 @@ def test_a_crash_in_the_moment_of_the_kill_is_no_refusal_and_no_kill(
         def kill(self, name: str, signal: str) -> None:
             raise local.EngineError(409, "container db is not running")
 
-    monkeypatch.setattr(warden, "LocalEngine", Crashing)
-    container = warden._Container("db", faults.Note("db"), pair[0])
+    monkeypatch.setattr(supervisor, "LocalEngine", Crashing)
+    container = supervisor._Container("db", faults.Note("db"), pair[0])
     container.handle({"op": "kill"}, [])  # `netns_node` answers this with ok
     assert not container._asked
 
@@ -362,7 +363,7 @@ def test_an_end_is_told_though_the_logs_broke_off(
     monkeypatch.setattr(faults, "FOLDER", str(tmp_path))
     monkeypatch.setattr(local, "SOCKET", str(tmp_path / "s"))
     control, inner = pair
-    container = warden._Container("db", faults.Note("db"), control)
+    container = supervisor._Container("db", faults.Note("db"), control)
     found = {"Config": {"Tty": True}, "State": {"StartedAt": "S"}}
     answer = b"HTTP/1.1 200 OK\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nab"
     with (

@@ -9,11 +9,11 @@ from typing import Any, TypeVar
 import pytest
 
 from splitbrain.harness.worlds.sim.departures import Departure, Departures
-from splitbrain.harness.worlds.sim.fences import fences
 from splitbrain.harness.worlds.sim.hosts import Host
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.network import Network, ProcessNetwork
 from splitbrain.harness.worlds.sim.process import Process
+from splitbrain.harness.worlds.sim.sandbox import fences
 
 _Result = TypeVar("_Result")
 

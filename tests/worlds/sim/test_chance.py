@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.harness.worlds import ORDINARY, Shape
-from splitbrain.harness.worlds.sim.chance import Stream
 from splitbrain.harness.worlds.sim.departures import Departure, Departures
+from splitbrain.harness.worlds.sim.randomness import Stream
 
 SEEDS = st.integers(0, 2**64)
 POSITIONS = st.integers(0, 2**60)

@@ -11,7 +11,7 @@ import pytest
 
 from splitbrain.harness.worlds import CAPABILITIES, Link, Shape, Skew, conformance
 from splitbrain.harness.worlds.conformance import suite
-from splitbrain.harness.worlds.scarcity import SCARCITY
+from splitbrain.harness.worlds.resources import SCARCITY
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.harness.worlds.sim.cluster import SimCluster
 from splitbrain.harness.worlds.sim.probe import ARGV

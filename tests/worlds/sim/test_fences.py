@@ -22,9 +22,9 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from splitbrain.harness.worlds.sim.fences import FENCED, fences
 from splitbrain.harness.worlds.sim.loop import NotSimulated, SimulatedLoop
 from splitbrain.harness.worlds.sim.process import Process
+from splitbrain.harness.worlds.sim.sandbox import FENCED, fences
 
 if TYPE_CHECKING:
     from tests.worlds.sim.conftest import Simulate

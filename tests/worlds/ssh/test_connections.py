@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.worlds import InjectionError, SetupError
-from splitbrain.harness.worlds.ssh import connection, hosts, keeper
+from splitbrain.harness.worlds.ssh import connection, hosts, watchdog
 from splitbrain.harness.worlds.ssh.cluster import SshCluster
 from tests.worlds.ssh.conftest import Run, idle, until, world
 from tests.worlds.ssh.lab import Lab
@@ -80,7 +80,7 @@ def test_the_next_one_may_fall_silent_while_it_is_made(
         await cluster.start("n1", ["sleep", "1000"], {})
         proxies[0].limits = [(count, True)]
         proxies[0].cut()
-        async with asyncio.timeout(keeper.GONE_SECONDS):
+        async with asyncio.timeout(watchdog.GONE_SECONDS):
             await cluster.cut([])
         assert cluster.running("n1")
 
@@ -195,8 +195,8 @@ def test_a_host_that_is_gone_for_good_is_no_crash_of_the_system(
     lab: Lab, opened: Callable[..., None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for module, name in (
-        (keeper, "GONE_SECONDS"),
-        (keeper, "SILENT_SECONDS"),
+        (watchdog, "GONE_SECONDS"),
+        (watchdog, "SILENT_SECONDS"),
         (connection, "_AGAIN_SECONDS"),
     ):
         monkeypatch.setattr(module, name, 2.0)

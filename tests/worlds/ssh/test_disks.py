@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.worlds import conformance
-from splitbrain.harness.worlds.on_disks import DISKS
+from splitbrain.harness.worlds.real.disk_faults import DISKS
 from splitbrain.harness.worlds.ssh.cluster import CAPABILITIES
 from tests.worlds.lent import Lent
 from tests.worlds.ssh.conftest import Run, world

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.worlds import SetupError, conformance
-from splitbrain.harness.worlds.ssh import firewall, iptables, keeper
+from splitbrain.harness.worlds.ssh import firewall, iptables, watchdog
 from splitbrain.harness.worlds.ssh.cluster import SshCluster
 from tests.worlds.ssh.conftest import Run, idle, world
 from tests.worlds.ssh.lab import STRANGER, USER, Lab
@@ -44,7 +44,7 @@ def refusal(run: Run, free: None, tmp_path: Path) -> Callable[..., str]:
 
 def test_hosts_that_share_a_disk_are_refused(lab: Lab, refusal: Callable[..., str]) -> None:
     """Each would empty the other's home: containers and namespaces may have one /var/lib."""
-    folder = keeper.HOMES
+    folder = watchdog.HOMES
     lab.on("web1", f"mkdir -p {folder}; nohup flock {folder} sleep 999 >/dev/null 2>&1 &")
     lab.on("web1", f"while flock -n {folder} true; do sleep 0.01; done")
     try:

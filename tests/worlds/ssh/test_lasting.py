@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.worlds.ssh.lasting import Lasting
+from splitbrain.harness.worlds.ssh.resumable_stream import Lasting
 
 STEPS = st.lists(
     st.one_of(

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.worlds import conformance
-from splitbrain.harness.worlds.ssh import boot, hosts, keeper, program
+from splitbrain.harness.worlds.ssh import boot, hosts, program, watchdog
 from splitbrain.harness.worlds.ssh.cluster import SshCluster
 from splitbrain.harness.worlds.ssh.connection import Remote
 from tests.worlds.ssh.clients import Plain
@@ -154,7 +154,7 @@ def test_an_upload_whose_harness_has_no_power_any_more_keeps_nobody_out(
 def test_a_system_that_says_much_and_a_harness_that_writes_much_do_not_wait_for_each_other(
     lab: Lab, opened: Callable[..., None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(keeper, "GONE_SECONDS", 3.0)
+    monkeypatch.setattr(watchdog, "GONE_SECONDS", 3.0)
 
     async def body(cluster: SshCluster) -> None:
         flood = (
@@ -175,7 +175,7 @@ def test_a_system_that_says_much_and_a_harness_that_writes_much_do_not_wait_for_
 def test_all_ends_where_the_network_has_ended_silently(
     visited: bool, lab: Lab, opened: Callable[..., None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(keeper, "GONE_SECONDS", 2.0)
+    monkeypatch.setattr(watchdog, "GONE_SECONDS", 2.0)
 
     async def body(cluster: SshCluster) -> None:
         if visited:
@@ -210,7 +210,7 @@ def test_cuts_of_a_run_whose_processes_were_all_killed_are_gone_in_the_next(
 def test_a_system_that_leaves_many_files_is_no_lost_connection(
     opened: Callable[..., None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(keeper, "SILENT_SECONDS", 2.5)  # of the harness: fewer files will do
+    monkeypatch.setattr(watchdog, "SILENT_SECONDS", 2.5)  # of the harness: fewer files will do
     noted: list[str] = []
     monkeypatch.setattr(SshCluster, "_note", lambda cluster, line: noted.append(line))
 

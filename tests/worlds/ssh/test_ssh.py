@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.worlds import SetupError, conformance, linux
-from splitbrain.harness.worlds.netns import Netns
-from splitbrain.harness.worlds.on_hosts import CLOCKS
-from splitbrain.harness.worlds.reset import RESETS
+from splitbrain.harness.worlds.links.reset import RESETS
+from splitbrain.harness.worlds.netns.cluster import Netns
+from splitbrain.harness.worlds.real.cluster import CLOCKS
 from splitbrain.harness.worlds.ssh import hosts
 from splitbrain.harness.worlds.ssh.cluster import CAPABILITIES, SHAPES, SshCluster
 from tests.worlds.lent import Lent
@@ -169,7 +169,7 @@ def test_a_file_is_written_whatever_its_size(opened: Callable[..., None]) -> Non
 def test_a_process_that_starts_too_late_is_ended(
     lab: Lab, opened: Callable[..., None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("splitbrain.harness.worlds.netns_control._ANSWER_TIMEOUT_SECONDS", 1.0)
+    monkeypatch.setattr("splitbrain.harness.worlds.real.control._ANSWER_TIMEOUT_SECONDS", 1.0)
 
     async def body(cluster: SshCluster) -> None:
         lab.on("web1", "pkill -STOP python")

@@ -16,10 +16,11 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.worlds import SetupError, Skew, conformance
-from splitbrain.harness.worlds.on_disks import DISKS
-from splitbrain.harness.worlds.on_hosts import CLOCKS
-from splitbrain.harness.worlds.reset import RESETS
-from splitbrain.harness.worlds.ssh import connection, delivery, keeper, program
+from splitbrain.harness.worlds.links.reset import RESETS
+from splitbrain.harness.worlds.real.cluster import CLOCKS
+from splitbrain.harness.worlds.real.disk_faults import DISKS
+from splitbrain.harness.worlds.ssh import connection, program, watchdog
+from splitbrain.harness.worlds.ssh import upload as delivery
 from splitbrain.harness.worlds.ssh.cluster import CAPABILITIES, OWN_CLOCKS, SHAPES, Ssh
 from tests.privileges import require_root
 from tests.worlds.lent import Lent
@@ -148,7 +149,7 @@ def test_links_are_ordinary_again_when_the_harness_was_killed(
         assert "delay 100ms" in machines.on("n1", "tc qdisc show")
         assert "netem" not in machines.on("n2", "tc qdisc show")
         harness.kill()
-    deadline = time.monotonic() + keeper.GONE_SECONDS + conformance.suite.PATIENCE_SECONDS
+    deadline = time.monotonic() + watchdog.GONE_SECONDS + conformance.suite.PATIENCE_SECONDS
     while "netem" in machines.on("n1", "tc qdisc show"):
         assert time.monotonic() < deadline
         time.sleep(0.5)
@@ -158,7 +159,7 @@ NAMESPACES = """
 import asyncio, subprocess, sys
 from pathlib import Path
 from splitbrain.harness.worlds import Shape, conformance, netns_control
-from splitbrain.harness.worlds.netns import Netns
+from splitbrain.harness.worlds.netns.cluster import Netns
 
 netns_control._ANSWER_TIMEOUT_SECONDS = 300.0
 conformance.suite.SILENCE_SECONDS, conformance.suite.PATIENCE_SECONDS = 2.0, 60.0

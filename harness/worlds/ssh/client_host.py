@@ -23,8 +23,8 @@ from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
 from typing import IO, Any
 
-from splitbrain.harness.worlds.docker.carrier import frame, read_frame
-from splitbrain.harness.worlds.ssh import boot, keeper
+from splitbrain.harness.worlds.node.framing import frame, read_frame
+from splitbrain.harness.worlds.ssh import boot, watchdog
 
 CLIENTS, MODULES, LACKING = 0, 1, 2
 _CHUNK_BYTES = 1 << 16
@@ -67,11 +67,11 @@ def main(control: io.FileIO, arguments: None) -> None:
             raise ImportError(data.decode())
         return data
 
-    keeper.end_with_run()
+    watchdog.end_with_run()
     for work in (carry_in, carry_out):
         threading.Thread(target=work, daemon=True).start()
     sys.meta_path.append(_Borrowed(ask))
-    client_host = importlib.import_module("splitbrain.harness.worlds.client_host")
+    client_host = importlib.import_module("splitbrain.harness.worlds.node.client_host")
     sys.argv[1:] = [str(theirs.detach())]
     client_host.main()
 

@@ -28,8 +28,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from splitbrain.harness.worlds.disk import Disk
-from splitbrain.harness.worlds.netns_node import Refused
+from splitbrain.harness.worlds.disk.mount import Disk
+from splitbrain.harness.worlds.node.init import Refused
 
 STEPS = ("unplug", "pause", "abort", "kill", "lose")
 

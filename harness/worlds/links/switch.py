@@ -38,7 +38,7 @@ from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple, NoReturn
 
 from splitbrain.harness.worlds import linux
-from splitbrain.harness.worlds.passage import Passage, damaged
+from splitbrain.harness.worlds.links.packet_fate import Passage, damaged
 from splitbrain.harness.worlds.shapes import PROTOCOLS, Shape
 
 Way = tuple[str, str, str]

@@ -22,9 +22,9 @@ import socket
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from splitbrain.harness.worlds import netem
-from splitbrain.harness.worlds.nft import Nftables, NftablesError
-from splitbrain.harness.worlds.switch import Switch, Way
+from splitbrain.harness.worlds.links import netem
+from splitbrain.harness.worlds.links.nft import Nftables, NftablesError
+from splitbrain.harness.worlds.links.switch import Switch, Way
 
 Link = tuple[int, int]
 """Sender and receiver, by their numbers."""

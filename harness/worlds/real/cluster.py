@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.worlds import Exit, InjectionError, Link, Skew, cannot
-from splitbrain.harness.worlds.clients import ClientHost
-from splitbrain.harness.worlds.netns_control import Host, numbered
-from splitbrain.harness.worlds.reset import Stream
-from splitbrain.harness.worlds.scarcity import Scarcity
+from splitbrain.harness.worlds.links.reset import Stream
+from splitbrain.harness.worlds.real.client_proxy import ClientHost
+from splitbrain.harness.worlds.real.control import Host, numbered
+from splitbrain.harness.worlds.resources import Scarcity
 
 CLOCKS = frozenset({"clock offset", "clock drift", "clock strobe", "clock reading"})
 """What nodes with an init can do besides, where their kernel allows it (`worlds.clocks`)."""

@@ -47,10 +47,11 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, NoReturn, TypedDict
 
-from splitbrain.harness.worlds import linux, netns_node
+from splitbrain.harness.worlds import linux
+from splitbrain.harness.worlds.node import init
 
 if TYPE_CHECKING:
-    from splitbrain.harness.worlds.bridge import Bridge
+    from splitbrain.harness.worlds.links.bridge import Bridge
 
 HUB_ADDRESS = "198.18.0.254"
 PREFIX_LENGTH = 24
@@ -73,11 +74,11 @@ class Impossible(Exception):
 
 
 def main() -> None:
-    """`python -m splitbrain.harness.worlds.netns_init FD`, with the hub's control socket; or `probe`."""
+    """`python -m splitbrain.harness.worlds.netns.hub FD`, with the hub's control socket; or `probe`."""
     if sys.argv[1:] == ["probe"]:
         _probe()
     control = socket.socket(fileno=int(sys.argv[1]))
-    request = json.loads(control.recv(netns_node.MESSAGE_BYTES_MAX))
+    request = json.loads(control.recv(init.MESSAGE_BYTES_MAX))
     try:
         hub = boot(request["parent"], request["nodes"], request["hosts"])
     except Impossible as error:
@@ -106,9 +107,10 @@ def _probe() -> NoReturn:
     except Impossible as error:
         print(error)  # noqa: T201 (stdout is this program's answer)
         sys.exit(1)
-    from splitbrain.harness.worlds import fuse, reset
-    from splitbrain.harness.worlds.bridge import shaped_by
     from splitbrain.harness.worlds.clocks import vdso
+    from splitbrain.harness.worlds.disk import fuse
+    from splitbrain.harness.worlds.links import reset
+    from splitbrain.harness.worlds.links.bridge import shaped_by
 
     with _exit_statuses():
         print(json.dumps([shaped_by(), vdso.missing(), fuse.missing(), reset.missing()]))  # noqa: T201
@@ -218,7 +220,7 @@ def _fork_node(node: NodeSpec) -> tuple[int, int]:
     if pid == 0:
         _close_all_but(node["fd"], say)
         try:
-            netns_node.enter(node["name"], node["directory"])
+            init.enter(node["name"], node["directory"])
         except OSError as error:
             os.write(say, json.dumps([error.errno, str(error)]).encode())
             os._exit(1)
@@ -226,10 +228,10 @@ def _fork_node(node: NodeSpec) -> tuple[int, int]:
         os.close(say)
         damage = None
         if node["disk"]:
-            from splitbrain.harness.worlds.power import Machine  # most runs need none of it
+            from splitbrain.harness.worlds.node.power import Machine  # most runs need none of it
 
             damage = Machine("data")
-        netns_node.serve(socket.socket(fileno=node["fd"]), damage=damage)
+        init.serve(socket.socket(fileno=node["fd"]), damage=damage)
     linux.setns(own, linux.CLONE_NEWPID)
     os.close(own)
     os.close(say)
@@ -291,8 +293,8 @@ def _in_network(path: str) -> Iterator[None]:
 
 def _open_bridge(nodes: int) -> Bridge:
     # Imported here for the same reason.
-    from splitbrain.harness.worlds.bridge import Bridge, Port
-    from splitbrain.harness.worlds.nft import NftablesError
+    from splitbrain.harness.worlds.links.bridge import Bridge, Port
+    from splitbrain.harness.worlds.links.nft import NftablesError
 
     try:
         return Bridge("splitbrain", [[Port(_port(i), _address(i))] for i in range(nodes)])
@@ -338,17 +340,15 @@ class Hub:
                 env,
                 file_actions=actions,
                 setsid=True,
-                setsigdef=(signal.SIGCHLD, *netns_node.IGNORED_BY_PYTHON),
+                setsigdef=(signal.SIGCHLD, *init.IGNORED_BY_PYTHON),
             )
 
     def serve(self, control: socket.socket) -> NoReturn:
         """Answer requests until the harness is gone; then end, and the world with it."""
-        from splitbrain.harness.worlds.nft import NftablesError
+        from splitbrain.harness.worlds.links.nft import NftablesError
 
         while True:
-            message, fds, _, _ = socket.recv_fds(
-                control, netns_node.MESSAGE_BYTES_MAX, 2, socket.MSG_CMSG_CLOEXEC
-            )
+            message, fds, _, _ = socket.recv_fds(control, init.MESSAGE_BYTES_MAX, 2, socket.MSG_CMSG_CLOEXEC)
             if not message:
                 os._exit(0)
             request = json.loads(message)

@@ -30,22 +30,14 @@ from weakref import WeakSet
 
 from splitbrain import ROOT
 from splitbrain.harness.registry import WORLDS
-from splitbrain.harness.worlds import (
-    Completed,
-    InjectionError,
-    Link,
-    SetupError,
-    Shape,
-    clients,
-    fence,
-    shapes,
-)
-from splitbrain.harness.worlds.clients import ClientHost
-from splitbrain.harness.worlds.netns_control import Channel, Host, numbered, shaped
-from splitbrain.harness.worlds.on_disks import DISKS, ROT, OnDisks
-from splitbrain.harness.worlds.on_hosts import CLOCKS
-from splitbrain.harness.worlds.reset import RESETS
-from splitbrain.harness.worlds.scarcity import SCARCITY
+from splitbrain.harness.worlds import Completed, InjectionError, Link, SetupError, Shape, shapes
+from splitbrain.harness.worlds.links.reset import RESETS
+from splitbrain.harness.worlds.real import client_proxy, dial_guard
+from splitbrain.harness.worlds.real.client_proxy import ClientHost
+from splitbrain.harness.worlds.real.cluster import CLOCKS
+from splitbrain.harness.worlds.real.control import Channel, Host, numbered, shaped
+from splitbrain.harness.worlds.real.disk_faults import DISKS, ROT, OnDisks
+from splitbrain.harness.worlds.resources import SCARCITY
 
 _Result = TypeVar("_Result")
 
@@ -160,7 +152,7 @@ def _impossible(why: str) -> str:
 
 
 def _helper(argument: str) -> list[str]:
-    return [sys.executable, "-m", "splitbrain.harness.worlds.netns_init", argument]
+    return [sys.executable, "-m", "splitbrain.harness.worlds.netns.hub", argument]
 
 
 def _helper_environment() -> dict[str, str]:
@@ -194,7 +186,7 @@ class NetnsCluster(OnDisks):
             known = "".join(f"{self.address(node)} {node}\n" for node in self.nodes)
             names.write_text(f"127.0.0.1 localhost\n{known}")
             self._helper = self._start_helper(fds)
-            fence.put_up(NETWORK)
+            dial_guard.put_up(NETWORK)
         except OSError as error:
             raise SetupError(f"the netns world cannot be made in {self._directory}: {error}") from error
         finally:
@@ -278,7 +270,7 @@ class NetnsCluster(OnDisks):
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
         loop = asyncio.get_running_loop()
         (fd,) = await self._request_hub({"op": "socket"})
-        sock = fence.Inside(fileno=fd)
+        sock = dial_guard.Inside(fileno=fd)
         try:
             sock.setblocking(False)
             await loop.sock_connect(sock, (self.address(node), port))
@@ -293,7 +285,7 @@ class NetnsCluster(OnDisks):
         request = {
             "op": "clients",
             "at": None if at is None else self._index[at],
-            "argv": [sys.executable, "-m", clients.MODULE],
+            "argv": [sys.executable, "-m", client_proxy.MODULE],
             "env": _helper_environment(),
         }
         ours, theirs = socket.socketpair()
@@ -319,7 +311,7 @@ class NetnsCluster(OnDisks):
             self._hub.close()
             self._hub = None
         if self._helper is not None:
-            fence.take_down(NETWORK)
+            dial_guard.take_down(NETWORK)
             # Its end means that the kernel has ended everything in the world's pid namespace.
             await _await_end(self._helper)
             self._helper = None

@@ -31,9 +31,10 @@ from queue import SimpleQueue
 from random import Random
 from typing import NamedTuple
 
-from splitbrain.harness.worlds import CrashStep, fuse, linux
-from splitbrain.harness.worlds.folder import Folder
-from splitbrain.harness.worlds.fuse import Later, Request
+from splitbrain.harness.worlds import CrashStep, linux
+from splitbrain.harness.worlds.disk import fuse
+from splitbrain.harness.worlds.disk.filesystem import Folder
+from splitbrain.harness.worlds.disk.fuse import Later, Request
 
 SLOW_SECONDS = 0.4
 """What a flush of a slow disk takes at most."""

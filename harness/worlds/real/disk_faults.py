@@ -8,17 +8,10 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import cast
 
-from splitbrain.harness.worlds import (
-    Cluster,
-    CrashStep,
-    DiskCondition,
-    Exit,
-    InjectionError,
-    Limited,
-    rot,
-)
-from splitbrain.harness.worlds.on_hosts import OnHosts
-from splitbrain.harness.worlds.power import STEPS
+from splitbrain.harness.worlds import Cluster, CrashStep, DiskCondition, Exit, InjectionError, Limited
+from splitbrain.harness.worlds.disk import corruption as rot
+from splitbrain.harness.worlds.node.power import STEPS
+from splitbrain.harness.worlds.real.cluster import OnHosts
 
 DISKS = frozenset({"power", "slow disk", "full disk", "failing disk", "read-only disk", "flush trap"})
 """What nodes with such a machine can do besides."""

@@ -1,8 +1,8 @@
 """The process inside a cluster's network in which clients live that open sockets of their own.
 
-    python -m splitbrain.harness.worlds.client_host FD
+    python -m splitbrain.harness.worlds.node.client_host FD
 
-It serves the other end (`harness.worlds.clients`) over the stream socket FD, until that is closed. A client
+It serves the other end (`harness.worlds.real.client_proxy`) over the stream socket FD, until that is closed. A client
 with coroutines lives on this process's event loop. One without lives on a thread of its own, from its making
 to its close, as some libraries want it, and does one thing at a time.
 

@@ -19,9 +19,9 @@ from typing import Any
 from splitbrain.harness.raised import raised
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.harness.worlds import ClientError, SetupError
-from splitbrain.harness.worlds.client_host import CALL_BYTES, LENGTH_BYTES
+from splitbrain.harness.worlds.node.client_host import CALL_BYTES, LENGTH_BYTES
 
-MODULE = "splitbrain.harness.worlds.client_host"
+MODULE = "splitbrain.harness.worlds.node.client_host"
 """What is started inside, with the number of a file descriptor."""
 
 _OUTCOMES = {

@@ -1,6 +1,6 @@
 """Does to one adopted container what a node's init does on a node of ours. Lives in the hub.
 
-    python -m splitbrain.harness.worlds.docker.warden CONTAINER
+    python -m splitbrain.harness.worlds.docker.supervisor CONTAINER
 
 The requests are those of `netns_node`, and so are rules 3 and 4 there. What differs:
 
@@ -27,9 +27,9 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any, NoReturn
 
-from splitbrain.harness.worlds.docker import carrier
 from splitbrain.harness.worlds.docker.faults import Note
 from splitbrain.harness.worlds.docker.local import EngineError, LocalEngine
+from splitbrain.harness.worlds.node import framing
 
 _POLL_SECONDS = 0.01
 _ENGINE_SECONDS = 0.5
@@ -47,13 +47,13 @@ class Refused(Exception):
 def main() -> None:
     container = sys.argv[1]
     note = Note(container)
-    carrier.serve(None, lambda control: serve(control, _Container(container, note, control)))
+    framing.serve(None, lambda control: serve(control, _Container(container, note, control)))
 
 
 def serve(control: socket.socket, container: _Container) -> NoReturn:
     """Answer requests until the harness is gone."""
     while True:
-        message, fds, _, _ = socket.recv_fds(control, carrier.MESSAGE_BYTES_MAX, 2, socket.MSG_CMSG_CLOEXEC)
+        message, fds, _, _ = socket.recv_fds(control, framing.MESSAGE_BYTES_MAX, 2, socket.MSG_CMSG_CLOEXEC)
         if not message:
             os._exit(0)
         try:

@@ -49,8 +49,9 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol, TypeVar
 
-from splitbrain.harness.worlds import linux, reset, scarcity
-from splitbrain.harness.worlds.link_probe import LinkProbe
+from splitbrain.harness.worlds import linux, resources
+from splitbrain.harness.worlds.links import reset
+from splitbrain.harness.worlds.node.link_probe import LinkProbe
 from splitbrain.harness.worlds.skew import Skew
 
 if TYPE_CHECKING:
@@ -147,7 +148,7 @@ class _Node:
         self._ids: dict[int, int] = {}  # pid -> id of what was spawned and has not ended
         self._asked: set[int] = set()  # pids whose end was asked for
         self._clock: Clock | None = None  # once it has been off
-        self._shortage = scarcity.Shortage(self._signal_all)
+        self._shortage = resources.Shortage(self._signal_all)
 
     @property
     def turn_ms(self) -> int | None:
@@ -211,7 +212,7 @@ class _Node:
                 _await_threads("running", lambda state: state not in "T")
                 self._shortage.paused = False
             case "starve":
-                self._shortage.set(scarcity.Scarcity(**request["scarcity"]))
+                self._shortage.set(resources.Scarcity(**request["scarcity"]))
             case "clock":
                 skew = Skew(**request["skew"])
                 self._on_clock(lambda clock: clock.set(skew))
@@ -313,7 +314,7 @@ class _Node:
         # The orphans of the dead become children of this process: no child left means nobody left.
         while self._wait(0):
             pass
-        self._shortage = scarcity.Shortage(self._signal_all)  # it was theirs, and so was a pause
+        self._shortage = resources.Shortage(self._signal_all)  # it was theirs, and so was a pause
 
 
 def _spawn(argv: list[str], env: dict[str, str], fds: list[int]) -> int:

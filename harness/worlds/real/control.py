@@ -21,7 +21,7 @@ from dataclasses import asdict
 from typing import Any, BinaryIO
 
 from splitbrain.harness.worlds import Completed, Exit, InjectionError, Link, SetupError, Shape
-from splitbrain.harness.worlds.reset import Stream
+from splitbrain.harness.worlds.links.reset import Stream
 
 _MESSAGE_BYTES_MAX = 1 << 20
 _ANSWER_TIMEOUT_SECONDS = 30.0

@@ -2,7 +2,7 @@
 
 Both ends find out at once, in whatever they do: theirs was reset, or aborted. Who listens goes on.
 
-    python -m splitbrain.harness.worlds.reset '{"peers": [address, ...], "spared": [port, ...]}'
+    python -m splitbrain.harness.worlds.links.reset '{"peers": [address, ...], "spared": [port, ...]}'
 
 does it in the network where it runs, and tells which there were: a line of JSON.
 """

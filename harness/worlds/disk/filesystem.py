@@ -16,9 +16,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from random import Random
 
-from splitbrain.harness.worlds import fuse
-from splitbrain.harness.worlds.fuse import Request
-from splitbrain.harness.worlds.unsynced import Content, Names
+from splitbrain.harness.worlds.disk import fuse
+from splitbrain.harness.worlds.disk.fuse import Request
+from splitbrain.harness.worlds.disk.unsynced import Content, Names
 
 GRAVES = "unsynced"
 

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.docker.carrier import frame, read_frame
-from splitbrain.harness.worlds.ssh import delivery, visit
+from splitbrain.harness.worlds.node.framing import frame, read_frame
+from splitbrain.harness.worlds.ssh import client_host, upload
 from splitbrain.harness.worlds.ssh.connection import close
 from splitbrain.harness.worlds.ssh.program import Program
 
@@ -35,21 +35,21 @@ def as_socket(program: Program, kind: Mapping[str, Any], log: Path) -> socket.so
     def carry_in() -> None:
         with suppress(Exception):  # the other direction tells
             while data := theirs.recv(_CHUNK_BYTES):
-                say(visit.CLIENTS, data)
+                say(client_host.CLIENTS, data)
         close(program.channel)
 
     def carry_out() -> None:
-        lent: dict[str, delivery.Folder] = {}
+        lent: dict[str, upload.Folder] = {}
         with suppress(EOFError, OSError):
             while True:
                 channel, data = read_frame(program.read)
-                if channel == visit.CLIENTS:
+                if channel == client_host.CLIENTS:
                     theirs.sendall(data)
                     continue
                 try:
-                    answer = visit.MODULES, _lend(json.loads(data), kind, lent)
+                    answer = client_host.MODULES, _lend(json.loads(data), kind, lent)
                 except (SetupError, OSError) as error:
-                    answer = visit.LACKING, str(error).encode()
+                    answer = client_host.LACKING, str(error).encode()
                 say(*answer)
         with suppress(OSError):
             theirs.shutdown(socket.SHUT_RDWR)
@@ -69,10 +69,10 @@ def as_socket(program: Program, kind: Mapping[str, Any], log: Path) -> socket.so
     return ours
 
 
-def _lend(request: Mapping[str, str], kind: Mapping[str, Any], lent: dict[str, delivery.Folder]) -> bytes:
+def _lend(request: Mapping[str, str], kind: Mapping[str, Any], lent: dict[str, upload.Folder]) -> bytes:
     if "folder" in request:
         return lent[request["folder"]].packed()
-    folder = delivery.module(request["module"], kind)
+    folder = upload.module(request["module"], kind)
     if folder is None:
         return b"null"
     lent[folder.name] = folder

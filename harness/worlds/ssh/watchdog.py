@@ -39,7 +39,7 @@ from typing import Any, NoReturn
 
 from splitbrain.harness.worlds import linux
 from splitbrain.harness.worlds.ssh import abilities, boot, firewall, node
-from splitbrain.harness.worlds.ssh.lasting import Lasting
+from splitbrain.harness.worlds.ssh.resumable_stream import Lasting
 
 RUN_FOLDER = "/run/splitbrain"
 SOCKET = f"{RUN_FOLDER}/keeper"

@@ -1,0 +1,1 @@
+"""A node's disk as a FUSE file system, and its faults."""

@@ -1,0 +1,1 @@
+"""Cutting, shaping and resetting the links between nodes."""
