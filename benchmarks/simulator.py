@@ -30,9 +30,9 @@ from tempfile import TemporaryDirectory
 from splitbrain.harness import report
 from splitbrain.harness.assembly import checkers_of, test_of
 from splitbrain.harness.history import History
-from splitbrain.harness.judge import judge
-from splitbrain.harness.progress import Phases
-from splitbrain.harness.run import run_in
+from splitbrain.harness.run.checking import judge
+from splitbrain.harness.run.loop import run_in
+from splitbrain.harness.run.progress import Phases
 from splitbrain.harness.simulation.sweep import Plan, parse_seeds
 from splitbrain.harness.store import TestRecord, write_results, write_test
 from splitbrain.harness.worlds.sim import Sim

@@ -20,12 +20,12 @@ from random import Random
 import msgspec
 
 from splitbrain import workloads
-from splitbrain.harness import capacity
 from splitbrain.harness.assembly import test_of
 from splitbrain.harness.history import Op
 from splitbrain.harness.simulation import scenario
 from splitbrain.harness.simulation.sweep import Plan, parse_seeds
 from splitbrain.harness.store import KEPT, TestRecord
+from splitbrain.harness.workers import capacity
 
 UNKNOWN_SHARE_MAX = 0.02
 WAN_LATENCY_MS = 20.0

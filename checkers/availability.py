@@ -7,7 +7,7 @@ Does not verify
     that the system was available during the faults (that is reported as figures, for a system that gives up
     availability in a partition keeps its promise), nor that it stays available after it has come back.
 Algorithm and source
-    Columns and `harness.faults`; the idea of a liveness phase after the safety phase is TigerBeetle's VOPR.
+    Columns and `harness.faults.timeline`; the idea of a liveness phase after the safety phase is TigerBeetle's VOPR.
 Complexity
     O(operations x log faults).
 """
@@ -19,7 +19,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any
 
-from splitbrain.harness.faults import conditions, is_fault, last_heal_ns
+from splitbrain.harness.faults.timeline import conditions, is_fault, last_heal_ns
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Verdict
 

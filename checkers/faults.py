@@ -11,7 +11,7 @@ Does not verify
     any promise, nor that a majority serves during every fault: a system may give up availability. (What each
     side did during each fault is in the details.)
 Algorithm and source
-    Columns and `harness.faults`. A majority counts as standing only while all its members hear each other,
+    Columns and `harness.faults.timeline`. A majority counts as standing only while all its members hear each other,
     nobody else hears them or is heard, and nothing goes on of which nobody knows whom it hits: what a system
     can do in a ring of majorities, or on a network that loses packets, is no matter for a verdict.
 Complexity
@@ -27,7 +27,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.faults import (
+from splitbrain.harness.faults.timeline import (
     AWAIT_MOMENT,
     LEADER_TARGETS,
     Condition,
@@ -300,7 +300,7 @@ def _missed(effective: Sequence[Fault]) -> str | None:
 
 
 def _unverified(effective: Sequence[Fault]) -> str | None:
-    """Say why the run could not check some faults from outside (`harness.audit`); None if it could."""
+    """Say why the run could not check some faults from outside (`harness.run.audit`); None if it could."""
     reasons = [
         fault.value["unverified"]
         for fault in effective

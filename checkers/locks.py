@@ -39,7 +39,7 @@ from numpy.typing import NDArray
 from splitbrain.checkers._common import describe as _words
 from splitbrain.checkers._common.monotonic import went_back
 from splitbrain.checkers._common.values import hashable
-from splitbrain.harness.faults import last_heal_ns
+from splitbrain.harness.faults.timeline import last_heal_ns
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 

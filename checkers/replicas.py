@@ -7,7 +7,7 @@ Verifies
 Does not verify
     that the copies are right: if all nodes lose a write, they agree. Nor what they had during the run.
 Algorithm and source
-    The run compares them (`harness/replicas.py`) and records the differences alone; they are read here.
+    The run compares them (`harness/run/replicas.py`) and records the differences alone; they are read here.
     TigerBeetle's simulator compares its replicas' storage in the same way (src/simulator.zig).
 Complexity
     O(what the nemesis did + differences).

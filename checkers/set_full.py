@@ -33,7 +33,7 @@ from splitbrain.checkers._common.initial_values import told
 from splitbrain.checkers._common.quantiles import quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers._common.values import hashable, original
-from splitbrain.harness.faults import is_fault
+from splitbrain.harness.faults.timeline import is_fault
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 

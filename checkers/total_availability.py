@@ -16,7 +16,7 @@ from __future__ import annotations
 import numpy as np
 
 from splitbrain.checkers._common import describe as _words
-from splitbrain.harness.faults import first_beyond_links, kind_name
+from splitbrain.harness.faults.timeline import first_beyond_links, kind_name
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Verdict
 

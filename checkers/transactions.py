@@ -121,7 +121,7 @@ class Transactions:
 
     def _answer(self, process: subprocess.Popen[str]) -> tuple[str, str]:
         """What it wrote. Raises TimeoutExpired; if it compiles its kernels first, it has longer."""
-        from splitbrain.harness.compilation import HEARD, TOLD
+        from splitbrain.harness.kernels.cache import HEARD, TOLD
 
         left, compiles = self.time_limit, False
         try:

@@ -22,8 +22,8 @@ import msgspec
 
 from splitbrain.checkers import Checker
 from splitbrain.checkers._common.values import hashable
-from splitbrain.harness.fault_kinds import KINDS, kind_of
-from splitbrain.harness.faults import Fault, election_kills, faults, hits
+from splitbrain.harness.faults.kinds import KINDS, kind_of
+from splitbrain.harness.faults.timeline import Fault, election_kills, faults, hits
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Evidence, Verdict
 

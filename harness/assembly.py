@@ -18,14 +18,14 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from splitbrain.harness.fault_kinds import KINDS
+from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.store import ADAPTER, FORMAT, WORKLOAD, JudgingRecord, SaidRecord, TestRecord
 
 _VARIED = frozenset({"swarm", "all", *(name for name, kind in KINDS.items() if kind.depends_on_host)})
 """The nemeses of which some places can do more than others of the same world."""
 
 if TYPE_CHECKING:
-    from splitbrain.harness.spec import Spec
+    from splitbrain.harness.store.spec import Spec
     from splitbrain.harness.systems import Options, System
     from splitbrain.harness.test import Checker, Test, Workload
     from splitbrain.harness.worlds import World
@@ -179,7 +179,7 @@ def _told(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
 
 def _recorded_system(record: TestRecord, chosen: Workload) -> System:
     """Return a stand-in for the adapter that declares what the record says."""
-    from splitbrain.harness.systems.told import Told, ToldReplicated
+    from splitbrain.harness.store.recorded_system import Told, ToldReplicated
 
     assert record.said is not None
     kind = ToldReplicated if record.said.replicated else Told

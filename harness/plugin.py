@@ -33,10 +33,10 @@ from splitbrain.harness.options import (
     validate,
     value,
 )
-from splitbrain.harness.promise import OUTCOME, Promise
+from splitbrain.harness.suite.run import OUTCOME, Promise
 
 if TYPE_CHECKING:
-    from splitbrain.harness.night.suite import Night, Planned
+    from splitbrain.harness.suite.night import Night, Planned
     from splitbrain.harness.test import Test
 
 FIXTURE = "splitbrain_promise"
@@ -102,7 +102,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 def _night(config: pytest.Config) -> Night:
     """The night of this session. Raises UsageError if it makes no sense."""
     from splitbrain.harness.night.plan import PlanError
-    from splitbrain.harness.night.suite import Night
+    from splitbrain.harness.suite.night import Night
 
     if hasattr(config, "workerinput") or getattr(config.option, "numprocesses", None):
         raise pytest.UsageError("--nightly already runs in parallel: leave out -n")
@@ -193,7 +193,7 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> Promise | Planned:
     """
     config: pytest.Config = request.config
     if value(config.option, "nightly"):
-        from splitbrain.harness.night.suite import Planned
+        from splitbrain.harness.suite.night import Planned
 
         return Planned(config.stash[_NIGHT], request.param, request)
     workload, nemesis = request.param

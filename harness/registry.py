@@ -17,7 +17,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from splitbrain.harness.raised import raised
+from splitbrain.harness.errors import raised
 from splitbrain.harness.systems import System
 from splitbrain.harness.systems.known import Known
 from splitbrain.harness.worlds import World

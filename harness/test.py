@@ -13,14 +13,14 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, ClassVar, Protocol, runtime_checkable
 
-from splitbrain.harness.fault_kinds import NETWORK
-from splitbrain.harness.faults import is_start, kind_name
+from splitbrain.harness.faults.kinds import NETWORK
+from splitbrain.harness.faults.timeline import is_start, kind_name
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.interpreter import Client
-from splitbrain.harness.lookups import Lookup, Lookups
+from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems import Options, Promise, System
 from splitbrain.harness.systems.keys import Below
+from splitbrain.harness.systems.lookups import Lookup, Lookups
 from splitbrain.harness.verdict import Verdict, Violation
 from splitbrain.harness.worlds import Adopted, Cluster, SetupError, Shaping, World
 
@@ -213,7 +213,7 @@ class Package:
     """What takes some nodes out after the heal (its completion says {"nodes": ...}), if the others should
     first recover without them. `final_generator` has to bring them back."""
     asked: tuple[frozenset[str], ...] = ()
-    """Kinds of faults (`harness.faults`) of which, for each set, one at least must take effect: else the run
+    """Kinds of faults (`harness.faults.timeline`) of which, for each set, one at least must take effect: else the run
     has not tested what it was to test."""
     safety_only: bool = False
     """The faults go beyond what a system can be expected to come back from: nothing but safety is judged."""

@@ -11,8 +11,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from splitbrain.harness.night.suite import Planned
-    from splitbrain.harness.promise import Promise
+    from splitbrain.harness.suite.night import Planned
+    from splitbrain.harness.suite.run import Promise
 
 
 def test_promise(splitbrain_promise: Promise | Planned) -> None:

@@ -31,10 +31,10 @@ The second of a `stop-` may also say who led meanwhile, as the run loop asked th
 of [seconds since the run began, node or None], one for each change. `"fell"` names those who fell into traps,
 and `"lacked"` those who ran into a limit of memory or descriptors. A fault of disks has as `"unwritten"` the
 nodes that have never written to theirs. Any completion may name the nodes that were `"restarted"` since the
-last one, and say why the fault is `"unverified"` (`harness.injection`).
+last one, and say why the fault is `"unverified"` (`harness.run.injection`).
 
 An order may also carry what a completion says, in full, in place of a specification: that is how a scenario
-repeats exactly what happened. What cannot be done (`harness.fault_values`) is an InjectionError.
+repeats exactly what happened. What cannot be done (`harness.faults.values`) is an InjectionError.
 
 A fault surely lasts from the completion of its `start-` to the invocation of its `stop-`. The `stop-`s after
 the main phase (`Package.final_generator`) undo whatever is left: the last of them is the final heal.
@@ -47,9 +47,9 @@ from dataclasses import replace
 from random import Random
 from typing import Any
 
-from splitbrain.harness import fault_values
 from splitbrain.harness import generator as gen
-from splitbrain.harness.fault_kinds import kind_of
+from splitbrain.harness.faults import values
+from splitbrain.harness.faults.kinds import kind_of
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import ABILITIES
 from splitbrain.harness.test import Environment, Nemesis, Package
@@ -273,7 +273,7 @@ class Composed:
         self.fs = frozenset(self._by_f)
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
-        if wrong := fault_values.wrong(operation.f, operation.value, environment.cluster.nodes):
+        if wrong := values.wrong(operation.f, operation.value, environment.cluster.nodes):
             raise InjectionError(wrong)
         return await self._by_f[operation.f].invoke(environment, operation)
 

@@ -14,7 +14,7 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness import generator as gen
-from splitbrain.harness.faults import CHECK_OFFSETS
+from splitbrain.harness.faults.timeline import CHECK_OFFSETS
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import RIGHT, InjectionError, Skew

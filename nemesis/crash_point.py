@@ -15,8 +15,8 @@ from collections.abc import Mapping
 from random import Random
 from typing import Any
 
+from splitbrain.harness.errors import raised
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.raised import raised
 from splitbrain.harness.systems import who_leads
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import InjectionError, SetupError

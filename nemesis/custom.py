@@ -26,7 +26,7 @@ from random import Random
 from typing import Any
 
 from splitbrain.harness import registry
-from splitbrain.harness.fault_kinds import KINDS
+from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import Cluster

@@ -24,15 +24,15 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness import generator as gen
-from splitbrain.harness.fault_kinds import KILL, kind_of
-from splitbrain.harness.faults import AWAIT_MOMENT, is_start
+from splitbrain.harness.faults.kinds import KILL, kind_of
+from splitbrain.harness.faults.timeline import AWAIT_MOMENT, is_start
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step
 from splitbrain.harness.history import Op
-from splitbrain.harness.instants import await_idle
 from splitbrain.harness.systems import Reconfigurable
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Environment, Nemesis, Package
 from splitbrain.harness.worlds import Cluster, InjectionError, SetupError
+from splitbrain.harness.worlds.instants import await_idle
 from splitbrain.nemesis import NemesisError, targets
 from splitbrain.nemesis.schedule import Postponed as Postponed
 from splitbrain.nemesis.schedule import postponed

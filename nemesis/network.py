@@ -18,9 +18,9 @@ from itertools import permutations
 from random import Random
 from typing import Any
 
-from splitbrain.harness import fault_values
+from splitbrain.harness.errors import raised
+from splitbrain.harness.faults import values
 from splitbrain.harness.generator import Operation, nanoseconds
-from splitbrain.harness.raised import raised
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import InjectionError, Link, Shape
 from splitbrain.nemesis import targets
@@ -76,7 +76,7 @@ class Network:
             await cluster.shape(distances)
             return reset
         links, note = await _links(environment, operation.value["links"])
-        shape, repeats = fault_values.shape_of(operation.value), fault_values.repeats_of(operation.value)
+        shape, repeats = values.shape_of(operation.value), values.repeats_of(operation.value)
         farther = {
             link: replace(shape, latency_ms=shape.latency_ms + distances[link].latency_ms)
             for link in links
@@ -184,9 +184,7 @@ def network(nodes: int, timing: Timing, random: Random, able: frozenset[str]) ->
         name="network",
         capabilities=frozenset()
         if possible
-        else frozenset[str]().union(
-            *(fault_values.network_needs(specification) for specification in offered)
-        ),
+        else frozenset[str]().union(*(values.network_needs(specification) for specification in offered)),
         nemesis=Network(),
         generator=Operation("start-network", SLOW_LINKS, time=nanoseconds(LEAD_IN / 2))
         if timing.short_reigns and "delay" in able
@@ -199,11 +197,11 @@ def network(nodes: int, timing: Timing, random: Random, able: frozenset[str]) ->
 def _possible(specification: Mapping[str, Any], able: frozenset[str]) -> Mapping[str, Any] | None:
     """What a world can do of it; None if that is nothing. Of a mixture some may be left."""
     if "target" in specification:
-        return specification if fault_values.network_needs(specification) <= able else None
+        return specification if values.network_needs(specification) <= able else None
     kept = {
         name: value
         for name, value in specification.items()
-        if fault_values.network_needs({"links": "all", name: value}) <= able
+        if values.network_needs({"links": "all", name: value}) <= able
     }
     return kept if len(kept) > 1 else None
 
@@ -217,6 +215,6 @@ def _said(text: str) -> dict[str, Any]:
             said[name.strip()] = float(value)
         except ValueError:
             said[name.strip()] = value.strip()
-    if why := fault_values.wrong("start-network", said, ()):
+    if why := values.wrong("start-network", said, ()):
         raise UnknownTarget(f"{text}: {'join parameters with `+`, not `:`' if ':' in text else why}")
     return {"target": text, **said}

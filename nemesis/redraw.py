@@ -2,7 +2,7 @@
 
 A fault that finds every node down waits until another fault's stop has started some (`AwaitingNodes`). A kind
 that has not taken effect by the end of the main phase gets more turns, alone, on the healed cluster
-(`with_spare_faults`; `harness.run` decides when).
+(`with_spare_faults`; `harness.run.loop` decides when).
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from random import Random
 import msgspec
 
 from splitbrain.harness import generator as gen
-from splitbrain.harness.fault_kinds import kind_of
-from splitbrain.harness.faults import is_fault, is_start, kind_name
+from splitbrain.harness.faults.kinds import kind_of
+from splitbrain.harness.faults.timeline import is_fault, is_start, kind_name
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
 from splitbrain.harness.generator.core import Wrapper, fill
 from splitbrain.harness.history import Op

@@ -15,10 +15,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from splitbrain.harness.instants import await_idle
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import InjectionError
+from splitbrain.harness.worlds.instants import await_idle
 from splitbrain.nemesis.grudges import majority
 from splitbrain.nemesis.schedule import LEADER, NEXT_LEADER
 

@@ -12,8 +12,8 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any
 
-from splitbrain.harness import redaction
 from splitbrain.harness.generator import Operation
+from splitbrain.harness.store import redaction
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Environment, Mark, Package

@@ -72,7 +72,7 @@ if TYPE_CHECKING:
     from splitbrain.harness import generator
     from splitbrain.harness.generator import Operation, Source
     from splitbrain.harness.history import History, Op, Versioned
-    from splitbrain.harness.interpreter import Client
+    from splitbrain.harness.run.interpreter import Client
     from splitbrain.harness.systems import (
         Exemption,
         Operated,
@@ -119,7 +119,7 @@ else:
         "harness": ("generator",),
         "harness.generator": ("Operation", "Source"),
         "harness.history": ("History", "Op", "Versioned"),
-        "harness.interpreter": ("Client",),
+        "harness.run.interpreter": ("Client",),
         "harness.systems": (
             "Operated",
             "Options",

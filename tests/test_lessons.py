@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness import protocol, store
+from splitbrain.harness import store
 from splitbrain.harness.cli import main
 from splitbrain.harness.report.words import headline
+from splitbrain.harness.store import protocol_trace
 
 ROOT = Path(__file__).parents[1]
 COMMANDS = re.findall(
@@ -18,12 +19,14 @@ COMMANDS = re.findall(
 )
 
 
-def lesson(command: str, folder: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[str, list[protocol.Step]]:
+def lesson(
+    command: str, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> tuple[str, list[protocol_trace.Step]]:
     """What came out of it, and what the nodes did."""
     monkeypatch.chdir(ROOT)
     main([*shlex.split(command), f"--store={folder}"])
     run = (folder / "latest").resolve()
-    return store.read_results(run).summary, list(protocol.read(run))
+    return store.read_results(run).summary, list(protocol_trace.read(run))
 
 
 @pytest.mark.parametrize(

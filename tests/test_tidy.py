@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.sources import SOURCES, needed
+from splitbrain.harness.kernels.sources import SOURCES, needed
 
 ROOT = Path(__file__).parents[1]
 
@@ -28,27 +28,27 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "impl/simulation": ("impl",),
     "impl/bugs": ("impl",),
     "impl/program.py": ("impl",),  # names the simulator's watch, which it does not load itself
-    "harness/history": ("harness.history", "harness.compilation", "harness.limits"),
+    "harness/history": ("harness.history", "harness.kernels.cache", "harness.limits"),
     "harness/limits.py": (),
     "harness/terminal.py": (),
     "harness/verdict.py": (),
-    "harness/compilation.py": ("harness.sources",),
-    "harness/sources.py": (),
-    "harness/fault_kinds.py": (),
-    "harness/faults.py": ("harness.history", "harness.fault_kinds"),
+    "harness/kernels/cache.py": ("harness.kernels.sources",),
+    "harness/kernels/sources.py": (),
+    "harness/faults/kinds.py": (),
+    "harness/faults/timeline.py": ("harness.history", "harness.faults.kinds"),
     "checkers": (
-        *("checkers", "harness.compilation", "harness.history", "harness.verdict"),
+        *("checkers", "harness.kernels.cache", "harness.history", "harness.verdict"),
         *("harness.limits", "harness.terminal"),
-        *("harness.faults", "harness.fault_kinds"),
+        *("harness.faults.timeline", "harness.faults.kinds"),
     ),
     "nemesis": ("nemesis", "harness"),
     "workloads": ("workloads", "checkers", "harness"),
     "harness/assembly.py": OURS,
-    "harness/check_command.py": OURS,
-    "harness/cli.py": OURS,
+    "harness/cli/check.py": OURS,
+    "harness/cli/__init__.py": OURS,
     "harness/plugin.py": OURS,
     "harness/night/plan.py": OURS,
-    "harness/simulation/command_line.py": OURS,
+    "harness/cli/simulation.py": OURS,
     "harness": ("harness",),
 }
 """By longest matching path. `harness/test_*.py` see everything; tests and benchmarks are not held to it."""
@@ -235,9 +235,9 @@ def test_nothing_is_left_for_later(word: str) -> None:
 
 
 def test_the_rules_have_teeth() -> None:
-    assert not within("harness.run", MAY_IMPORT["checkers"])
+    assert not within("harness.run.loop", MAY_IMPORT["checkers"])
     assert within("harness.history.Op", MAY_IMPORT["checkers"])
-    assert rule_for("harness/run.py") == ("harness",)
+    assert rule_for("harness/run/loop.py") == ("harness",)
     assert rule_for("harness/plugin.py") == OURS
     assert rule_for("harness/test_promises.py") is None
     assert is_a_set(ast.parse("set(x)", mode="eval").body)

@@ -32,7 +32,7 @@ PROBE = Operation("txn", [["r", "probe", None]])
 
 
 class TransactionClient:
-    """Implements `harness.interpreter.Client`."""
+    """Implements `harness.run.interpreter.Client`."""
 
     def __init__(self, client: Atomic) -> None:
         self._client = client

@@ -18,7 +18,7 @@ from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Context, Operation, Source
-from splitbrain.harness.interpreter import Client
+from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.test import Checker, Test, Workload
 from splitbrain.harness.worlds import Cluster
@@ -63,7 +63,7 @@ def _transfer(context: Context) -> Operation:
 
 
 class BankClient:
-    """Implements `harness.interpreter.Client`."""
+    """Implements `harness.run.interpreter.Client`."""
 
     def __init__(self, client: Atomic) -> None:
         self._client = client

@@ -9,7 +9,7 @@ from splitbrain.checkers.membership.coordinates import Coordinates
 from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness.generator import Context, Operation, Source, nanoseconds
-from splitbrain.harness.interpreter import Client
+from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.test import Checker, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 
@@ -58,7 +58,7 @@ class CoordinatesWorkload(Workload):
 
 
 class CoordinatesClient:
-    """Implements `harness.interpreter.Client`."""
+    """Implements `harness.run.interpreter.Client`."""
 
     def __init__(self, kv: Any, node: str, away: Mapping[str, float]) -> None:
         """`away`: seconds to each other node and back, as they are."""

@@ -15,7 +15,7 @@ from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.interpreter import Client
+from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import Collections
 from splitbrain.harness.test import Checker, Test, Workload
 from splitbrain.harness.worlds import Cluster
@@ -110,7 +110,7 @@ def _fill_and_drain(key: str, put: str, take: str) -> Iterator[Operation]:
 
 
 class CollectionClient:
-    """Implements `harness.interpreter.Client`."""
+    """Implements `harness.run.interpreter.Client`."""
 
     def __init__(self, client: Any) -> None:
         self._client: Collections = client

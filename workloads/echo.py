@@ -14,7 +14,7 @@ from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import OK, History
-from splitbrain.harness.interpreter import Client
+from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import Echoing
 from splitbrain.harness.test import Checker, Test, Workload
 from splitbrain.harness.verdict import Evidence, Verdict
@@ -46,7 +46,7 @@ def _texts() -> Iterator[Operation]:
 
 
 class EchoClient:
-    """Implements `harness.interpreter.Client`."""
+    """Implements `harness.run.interpreter.Client`."""
 
     def __init__(self, client: Any) -> None:
         self._client: Echoing = client

@@ -15,7 +15,7 @@ from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
-from splitbrain.harness.interpreter import Client
+from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.test import Checker, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 
@@ -56,7 +56,7 @@ class Events(Workload):
 
 
 class EventsClient:
-    """Implements `harness.interpreter.Client`."""
+    """Implements `harness.run.interpreter.Client`."""
 
     def __init__(self, kv: Any) -> None:
         self._kv = kv

@@ -18,7 +18,7 @@ from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Context, Generator, Operation, Source, nanoseconds
-from splitbrain.harness.interpreter import Client
+from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.test import Checker, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -80,7 +80,7 @@ class FailoverWorkload(Workload):
 
 
 class FailoverClient(ServicesClient):
-    """Implements `harness.interpreter.Client`."""
+    """Implements `harness.run.interpreter.Client`."""
 
     async def invoke(self, operation: Operation) -> Any:
         if operation.f == "nearest":

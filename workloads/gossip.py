@@ -15,7 +15,7 @@ from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
-from splitbrain.harness.interpreter import Client
+from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems import MembershipBounds, Options, System
 from splitbrain.harness.test import Checker, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -57,7 +57,7 @@ class Gossip(Workload):
 
 
 class GossipClient:
-    """Implements `harness.interpreter.Client`."""
+    """Implements `harness.run.interpreter.Client`."""
 
     def __init__(self, test: Test, cluster: Cluster, node: str) -> None:
         self._test = test

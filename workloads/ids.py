@@ -14,7 +14,7 @@ from splitbrain.checkers.stats import Stats
 from splitbrain.checkers.unique_ids import UniqueIds
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
-from splitbrain.harness.interpreter import Client
+from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import Numbering
 from splitbrain.harness.test import Checker, Test, Workload
 from splitbrain.harness.worlds import Cluster
@@ -50,7 +50,7 @@ class Ids(Workload):
 
 
 class IdClient:
-    """Implements `harness.interpreter.Client`."""
+    """Implements `harness.run.interpreter.Client`."""
 
     def __init__(self, client: Any) -> None:
         self._client: Numbering = client

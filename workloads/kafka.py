@@ -20,7 +20,7 @@ from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
-from splitbrain.harness.interpreter import Client
+from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import NOT_SENT, Refused, Streaming
 from splitbrain.harness.test import Checker, Test, Workload
 from splitbrain.harness.worlds import Cluster
@@ -62,7 +62,7 @@ def _operations(random: Random) -> Iterator[Operation]:
 
 
 class KafkaClient:
-    """Implements `harness.interpreter.Client`. `checkers.offsets` describes its results."""
+    """Implements `harness.run.interpreter.Client`. `checkers.offsets` describes its results."""
 
     def __init__(self, client: Any) -> None:
         self._client: Streaming = client

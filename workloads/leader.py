@@ -21,7 +21,7 @@ from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History
-from splitbrain.harness.interpreter import Client
+from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.test import Checker, Test, Workload
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.worlds import Cluster
@@ -87,7 +87,7 @@ class _StaleObservers:
 
 
 class LeaderClient:
-    """Implements `harness.interpreter.Client`."""
+    """Implements `harness.run.interpreter.Client`."""
 
     def __init__(self, kv: Any) -> None:
         self._kv = kv

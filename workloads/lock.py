@@ -22,7 +22,7 @@ from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
-from splitbrain.harness.interpreter import Client
+from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import Disconnected, Refused
 from splitbrain.harness.test import Checker, Test, Workload
 from splitbrain.harness.worlds import Cluster
@@ -97,7 +97,7 @@ class Mutex(Lock):
 
 
 class LockClient:
-    """Implements `harness.interpreter.Client`."""
+    """Implements `harness.run.interpreter.Client`."""
 
     def __init__(self, kv: Any) -> None:
         self._kv = kv

@@ -25,7 +25,7 @@ from splitbrain.checkers.stats import Stats
 from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step, fill
 from splitbrain.harness.history import UNSUPPORTED, Op
-from splitbrain.harness.interpreter import Client
+from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import KV, MISMATCH, NOT_SENT, Deleting, Refused
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Follower, Test, Workload
 from splitbrain.harness.worlds import Cluster
@@ -88,7 +88,7 @@ class Register(Workload):
 
 
 class RegisterClient:
-    """Implements `harness.interpreter.Client`."""
+    """Implements `harness.run.interpreter.Client`."""
 
     def __init__(self, kv: KV) -> None:
         self._kv = kv

@@ -23,7 +23,7 @@ from splitbrain.checkers.stats import Stats
 from splitbrain.checkers.unpromised import Hoped
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step, reserve
 from splitbrain.harness.history import Op
-from splitbrain.harness.interpreter import Client
+from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.test import Checker, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -89,7 +89,7 @@ class Services(Workload):
 
 
 class ServicesClient:
-    """Implements `harness.interpreter.Client`."""
+    """Implements `harness.run.interpreter.Client`."""
 
     def __init__(self, kv: Any) -> None:
         self._kv = kv

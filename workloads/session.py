@@ -27,7 +27,7 @@ from splitbrain.checkers.versions.staleness import Staleness
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op, Versioned
-from splitbrain.harness.interpreter import Client
+from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Test, Workload
 from splitbrain.harness.worlds import Cluster
@@ -85,7 +85,7 @@ def _last(thread: int) -> Iterator[Operation]:
 
 
 class SessionClient:
-    """Implements `harness.interpreter.Client`."""
+    """Implements `harness.run.interpreter.Client`."""
 
     def __init__(self, kv: KV) -> None:
         self._kv = kv

@@ -19,7 +19,7 @@ from splitbrain.checkers.set_full import SetFull
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
-from splitbrain.harness.interpreter import Client
+from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import KV
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Follower, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -73,7 +73,7 @@ def _adds_and_reads() -> Iterator[Operation]:
 
 
 class SetClient:
-    """Implements `harness.interpreter.Client`."""
+    """Implements `harness.run.interpreter.Client`."""
 
     def __init__(self, kv: KV) -> None:
         self._kv = kv

@@ -20,7 +20,7 @@ from splitbrain.checkers.stats import Stats
 from splitbrain.checkers.versions.watch import Watch as WatchChecker
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
-from splitbrain.harness.interpreter import Client
+from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import Checker, Test, Workload
 from splitbrain.harness.worlds import Cluster
@@ -67,7 +67,7 @@ class Watch(Workload):
 
 
 class WatchClient:
-    """Implements `harness.interpreter.Client`."""
+    """Implements `harness.run.interpreter.Client`."""
 
     def __init__(self, kv: Any) -> None:
         self._kv: KV = kv

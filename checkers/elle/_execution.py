@@ -10,7 +10,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.elle._graph import KINDS, RW
 from splitbrain.checkers.elle._inference import Premises
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 
 class Store(NamedTuple):

@@ -7,7 +7,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 KEPT = 8
 

@@ -36,7 +36,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.elle._graph import KINDS, NONE, RW
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 NEVER = np.int32(2**31 - 1)
 NO_SUM = -(1 << 62)

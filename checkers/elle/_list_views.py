@@ -7,7 +7,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.elle._guarantees import NOTHING, UNKNOWN, Observed
 from splitbrain.checkers.elle._lists import NOWHERE, Lists, Orders, last_seen
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 
 @njit(cache=True, nogil=True)

@@ -49,7 +49,7 @@ from splitbrain.checkers.elle._findings import (
 )
 from splitbrain.checkers.elle._graph import CONSISTENT_VIEW, KINDS, LINK, NONE, READ_COMMITTED, RW, WR, WW
 from splitbrain.checkers.elle._index import writer
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 NOWHERE = -1
 """In a version order: an element that nobody appended, or that stands there a second time."""

@@ -26,7 +26,7 @@ from splitbrain.checkers.elle._findings import (
 )
 from splitbrain.checkers.elle._graph import WR
 from splitbrain.checkers.elle._index import writer
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 NOTHING, NOWHERE, NOT_READ = -1, -2, -3
 """What a read saw: nothing, as before the first write; a value that nobody wrote. Or it is none of an `ok`

@@ -22,7 +22,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 DONE, MORE, GROW, STRANGE = range(4)
 

@@ -22,7 +22,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.elle._inference import Chains, Premises, Writers
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 NOTHING = -1
 """The target of an edge of who must have been before the first write: that cannot be."""

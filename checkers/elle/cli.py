@@ -87,7 +87,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _hear_of_compilation() -> None:
-    from splitbrain.harness.compilation import HEARD
+    from splitbrain.harness.kernels.cache import HEARD
 
     HEARD.tell = lambda line: _complain(f"elle-py: {line}")
 

@@ -37,7 +37,7 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 READ, WRITE, CAS, FAILED_CAS, TABLE, TABLE_READ_ONLY = range(6)
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from splitbrain.harness.faults import faults
+from splitbrain.harness.faults.timeline import faults
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence
 

@@ -47,7 +47,7 @@ from splitbrain.checkers.linearizability._configurations import (
     Ints,
     Shorts,
 )
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 
 @njit(cache=True, nogil=True)

@@ -31,8 +31,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common.register_columns import CAS, READ, WRITE, Arrays, Registers
-from splitbrain.harness.compilation import njit
 from splitbrain.harness.history import History
+from splitbrain.harness.kernels.cache import njit
 
 IN_ORDER, TWO_WRITES, TWO_VALUES, NO_WRITE, BACKWARD, NOT_EXPECTED, UNDECIDED = range(7)
 """What is found of a key, with the operations that show it:

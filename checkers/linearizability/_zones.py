@@ -45,8 +45,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common.register_columns import CAS, FAILED_CAS, READ, WRITE, Registers
-from splitbrain.harness.compilation import njit
 from splitbrain.harness.history import FAIL, NOTHING, OK, OTHER, PAIR, PLAIN
+from splitbrain.harness.kernels.cache import njit
 
 SOUND, PHANTOM, TWO_SUCCESSORS, CYCLE, ORDER, CONFLICT = range(6)
 """What is found of a key, with the operations that show it (see `zones_of`):

@@ -4,7 +4,7 @@ An operation `members` is answered with what its node holds of every member: a m
 ("alive", "suspect", "failed", "left"), or to {"status": ..., "incarnation": ...} where that is known. A
 client's `leave` means that its node leaves in order, and has left once that succeeded; its `join`, that the
 node comes back, and is there once that succeeded; those of one node do not overlap. All else is the
-nemesis's doing (`harness.faults`).
+nemesis's doing (`harness.faults.timeline`).
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from splitbrain.harness.faults import Condition, conditions
+from splitbrain.harness.faults.timeline import Condition, conditions
 from splitbrain.harness.history import History
 
 SEEN_ALIVE = frozenset({"alive", "suspect"})

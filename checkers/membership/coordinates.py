@@ -27,7 +27,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from splitbrain.checkers._common.quantiles import quantiles
-from splitbrain.harness.faults import conditions
+from splitbrain.harness.faults.timeline import conditions
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Verdict
 

@@ -41,7 +41,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers.membership._membership import SEEN_ALIVE, Departure, Membership, Sample, Stretch
-from splitbrain.harness.faults import FAULTS, OBSERVATIONS, last_heal_ns
+from splitbrain.harness.faults.timeline import FAULTS, OBSERVATIONS, last_heal_ns
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 

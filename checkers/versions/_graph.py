@@ -20,7 +20,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common.register_columns import Arrays
 from splitbrain.checkers.versions._versions import Order, Versions
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 CYCLE_STARTS_MAX = 200
 """Vertices from which a shortest cycle is looked for."""

@@ -7,7 +7,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common.register_columns import Arrays
 from splitbrain.checkers.versions._versions import Order
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 LAST_NUMBER = np.iinfo(np.int64).max
 

@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common.register_columns import Arrays
 from splitbrain.checkers.versions._seen import Seen
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 RYW, MR, MW, WFR, PREFIX = range(5)
 """Read your writes, monotonic reads, monotonic writes, writes follow reads, consistent prefix."""

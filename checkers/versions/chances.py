@@ -6,7 +6,7 @@ if the cut was one, the read is stale. A run without a chance says nothing of st
 found.
 
 The winning side is the group with a majority of the servers. Counted is only the time in which the history
-tells who heard whom (`harness.faults.Condition`), and of each cut alone: there may have been more.
+tells who heard whom (`harness.faults.timeline.Condition`), and of each cut alone: there may have been more.
 
 Complexity: O(faults x operations while they last).
 """
@@ -19,7 +19,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.faults import Condition, conditions
+from splitbrain.harness.faults.timeline import Condition, conditions
 from splitbrain.harness.history import OK, History
 
 

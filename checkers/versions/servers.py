@@ -7,7 +7,7 @@ Verifies
       shows a value that had been overwritten before what the same server had shown earlier was written.
     Reads that overlap have no order between them. A server that was killed may have forgotten what it had
     applied, so it begins anew. Nothing is checked while servers may restart without an event in the history
-    (`harness.faults.Restarts`).
+    (`harness.faults.timeline.Restarts`).
 Does not verify
     freshness, nor that what one session sees does not go back when it moves to another server. The order of
     concurrent writes is known from versions that the system told, and else not at all: what some order
@@ -35,7 +35,7 @@ from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers.versions._explain import Words
 from splitbrain.checkers.versions._seen import Seen
 from splitbrain.checkers.versions._versions import Versions, versions
-from splitbrain.harness.faults import Restarts
+from splitbrain.harness.faults.timeline import Restarts
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 

@@ -43,7 +43,7 @@ from splitbrain.checkers.versions._explain import Words
 from splitbrain.checkers.versions._seen import Seen
 from splitbrain.checkers.versions._versions import Versions, misnumbered, versions
 from splitbrain.checkers.versions.servers import lives
-from splitbrain.harness.faults import conditions
+from splitbrain.harness.faults.timeline import conditions
 from splitbrain.harness.history import FAIL, INFO, OK, History, Op
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
 

@@ -20,8 +20,8 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.harness.compilation import njit
 from splitbrain.harness.history.columns import NEMESIS_CODE, NOTHING, OTHER, PAIR, PLAIN, STRANGER
+from splitbrain.harness.kernels.cache import njit
 
 Bytes = NDArray[np.uint8]
 

@@ -22,9 +22,9 @@ from typing import IO, Any
 
 import msgspec
 
-from splitbrain.harness import locks, store
-from splitbrain.harness.store import Outcome, Results, StoreError, TestRecord
-from splitbrain.harness.symptoms import symptoms
+from splitbrain.harness import store
+from splitbrain.harness.store import Outcome, Results, StoreError, TestRecord, file_locks
+from splitbrain.harness.store.signatures import symptoms
 
 FILE = "runs.jsonl"
 """In the store."""
@@ -53,7 +53,7 @@ class Digest(msgspec.Struct, kw_only=True, omit_defaults=True, gc=False):
     """What else sets it apart from others, as on the command line: "--nodes=3 --reads=stale"."""
     outcome: Outcome
     symptoms: tuple[str, ...] = ()
-    """What went wrong (`harness.symptoms`)."""
+    """What went wrong (`harness.store.signatures`)."""
     said: str = ""
     """Of a run that is not valid: the sentence that goes with the outcome."""
     seconds: float = 0.0
@@ -189,7 +189,7 @@ def opened(root: Path) -> Iterator[Digests]:
     try:
         with file:
             # Who stands still with the lock is not waited for: lines of two are there one after the other.
-            locks.take(file, seconds=_LOCK_SECONDS)
+            file_locks.take(file, seconds=_LOCK_SECONDS)
             file.seek(0)
             yield Digests(file)
     except OSError as error:  # also when it is closed, with what had no room

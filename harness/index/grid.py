@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from splitbrain.harness.index.bugs import FAILED
 from splitbrain.harness.index.digests import Digest, apart
 from splitbrain.harness.index.nights import Night
-from splitbrain.harness.judge import WEIGHT
-from splitbrain.harness.night.record import EntryRecord, NightRecord
 from splitbrain.harness.options import NIGHTLY
+from splitbrain.harness.run.checking import WEIGHT
 from splitbrain.harness.store import Outcome
+from splitbrain.harness.store.night import EntryRecord, NightRecord
 
 LOOKED_BACK = 10
 """Nights whose runs are counted, this one being the last."""

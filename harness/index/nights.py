@@ -23,13 +23,13 @@ from typing import Literal
 
 import msgspec
 
-from splitbrain.harness import locks, store
+from splitbrain.harness import store
 from splitbrain.harness.index import digests
 from splitbrain.harness.index.digests import Digest, Digests
-from splitbrain.harness.night import record
-from splitbrain.harness.night.record import FOLDER as FOLDER
-from splitbrain.harness.night.record import NightRecord
-from splitbrain.harness.store import StoreError, TestRecord
+from splitbrain.harness.store import StoreError, TestRecord, file_locks
+from splitbrain.harness.store import night as record
+from splitbrain.harness.store.night import FOLDER as FOLDER
+from splitbrain.harness.store.night import NightRecord
 
 PAGE = "index.html"
 """In the store for its last night, and in the folder of each night."""
@@ -177,7 +177,7 @@ def _read(root: Path, there: frozenset[str], known: dict[str, Digest]) -> tuple[
 
 
 def _unfinished(folder: Path, missing: str) -> tuple[State, str]:
-    if locks.held(folder / store.LOCK):
+    if file_locks.held(folder / store.LOCK):
         return "goes on", _so_far(folder / "history.jsonl")
     if missing.endswith("test.json"):
         return "damaged", "test.json is missing: the run was stopped before it began"

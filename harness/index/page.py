@@ -12,9 +12,9 @@ from splitbrain.harness.index.digests import FIGURES, Digest
 from splitbrain.harness.index.figures import Key, Line
 from splitbrain.harness.index.nights import PAGE, Night, Store
 from splitbrain.harness.index.view import View, next_step
-from splitbrain.harness.night import record
 from splitbrain.harness.report import pages
 from splitbrain.harness.report.words import Tone
+from splitbrain.harness.store import night as record
 
 REPORT = "report.html"
 

@@ -16,9 +16,9 @@ from splitbrain.harness.index.digests import Digest
 from splitbrain.harness.index.figures import Key, Line
 from splitbrain.harness.index.grid import Grid
 from splitbrain.harness.index.nights import Night, Store, Unjudged
-from splitbrain.harness.night import record
-from splitbrain.harness.night.record import TEST, NightRecord
 from splitbrain.harness.store import StoreError
+from splitbrain.harness.store import night as record
+from splitbrain.harness.store.night import TEST, NightRecord
 
 SCENARIO = "scenario.json"
 """Beside the report of a simulated run."""

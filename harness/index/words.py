@@ -12,9 +12,9 @@ from splitbrain.harness.index.figures import Key, Line
 from splitbrain.harness.index.grid import Cell
 from splitbrain.harness.index.nights import Night, Unjudged
 from splitbrain.harness.index.view import View, typed
-from splitbrain.harness.night.record import NightRecord, State
 from splitbrain.harness.report.words import Tone
 from splitbrain.harness.store import Outcome
+from splitbrain.harness.store.night import NightRecord, State
 
 TONES: Mapping[Outcome, Tone] = {
     "valid": "good",

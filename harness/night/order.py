@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from splitbrain.harness.night.record import NOT_VALID_BEFORE, EntryRecord, NightRecord
 from splitbrain.harness.store import KEPT
+from splitbrain.harness.store.night import NOT_VALID_BEFORE, EntryRecord, NightRecord
 
 _HARDEST = ("all", "swarm")
 

@@ -35,8 +35,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness import limits, registry, run_limits
-from splitbrain.harness.night.record import EntryRecord, PlanRecord
+from splitbrain.harness import limits, registry
 from splitbrain.harness.options import (
     NIGHTLY,
     REAL_WORLD,
@@ -50,9 +49,11 @@ from splitbrain.harness.options import (
     validate,
     value,
 )
+from splitbrain.harness.options import limits as run_limits
+from splitbrain.harness.options.text_files import NotText, read_text
 from splitbrain.harness.registry import UnknownName
+from splitbrain.harness.store.night import EntryRecord, PlanRecord
 from splitbrain.harness.terminal import printable
-from splitbrain.harness.text_files import NotText, read_text
 
 BUILT_IN = f"""\
 budget = "1h"

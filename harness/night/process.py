@@ -12,10 +12,10 @@ from typing import IO, Protocol
 import msgspec
 
 from splitbrain import ROOT
-from splitbrain.harness import capacity
-from splitbrain.harness.night.record import EntryRecord
 from splitbrain.harness.night.work import Job
 from splitbrain.harness.options import SIMULATED_WORLD
+from splitbrain.harness.store.night import EntryRecord
+from splitbrain.harness.workers import capacity
 
 _NICE = 10
 """Of simulated runs: a tenth of what a real one gets where both want more than there is."""

@@ -8,7 +8,7 @@ Rules
    all, is run once more for its report; a failure is made small, and lies beside the report as a scenario and
    as a test. The rerun uses the very record that was swept. If its outcome differs all the same, the swept
    run is stored too, and decides the entry's outcome.
-3. Whatever is known is told at once, and nothing goes on until it is written down (`harness.night.conductor`
+3. Whatever is known is told at once, and nothing goes on until it is written down (`harness.night.scheduler`
    does that): who is killed has lost nothing but what was under way.
 4. Ctrl-C and the end of the night's time are no failures: what there is by then is told, and judged.
 
@@ -33,13 +33,13 @@ import msgspec
 
 from splitbrain.harness import assembly, store
 from splitbrain.harness.execution import Missing, execute
-from splitbrain.harness.night import plan, record
-from splitbrain.harness.night.record import EntryRecord, RunRecord
+from splitbrain.harness.night import plan
 from splitbrain.harness.options import SIMULATED_WORLD, rerun, resolve
-from splitbrain.harness.recorder import Unwritable
+from splitbrain.harness.run.recorder import Unwritable
 from splitbrain.harness.simulation import scenario, shrink, sweep, words
 from splitbrain.harness.simulation.keep import keep_run
-from splitbrain.harness.store import Results, TestRecord
+from splitbrain.harness.store import Results, TestRecord, night
+from splitbrain.harness.store.night import EntryRecord, RunRecord
 
 SHRINK_SECONDS = 300.0
 """What a failure is made small in, at most: others wait."""
@@ -91,7 +91,7 @@ class Work:
             self.entry.state, self.entry.reason = "interrupted", reason
 
     def _doubtful(self) -> bool:
-        return bool(self.entry.failures) or self.entry.because == record.NOT_VALID_BEFORE
+        return bool(self.entry.failures) or self.entry.because == night.NOT_VALID_BEFORE
 
     def _time(self) -> bool:
         return time.monotonic() < self._deadline
@@ -182,9 +182,9 @@ class Work:
             return
         except KeyboardInterrupt:
             pass  # it might have become smaller yet
-        (folder / record.SMALL).write_bytes(scenario.encode(smallest))
-        (folder / record.SCRIPT).write_text(words.script(smallest) + "\n")
-        (folder / record.TEST).write_text(words.test(smallest))
+        (folder / night.SMALL).write_bytes(scenario.encode(smallest))
+        (folder / night.SCRIPT).write_text(words.script(smallest) + "\n")
+        (folder / night.TEST).write_text(words.test(smallest))
 
 
 def _cut_short(results: Results) -> str | None:

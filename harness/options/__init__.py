@@ -16,8 +16,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal, NoReturn, TypeAlias
 
-from splitbrain.harness.arguments import command, count, positive
-from splitbrain.harness.fault_kinds import KINDS
+from splitbrain.harness.faults.kinds import KINDS
+from splitbrain.harness.options.numbers import command, count, positive
 
 Command = Literal["test", "night", "plan", "sweep", "shrink"]
 """A place where options are given. "test" includes pytest, and "plan" is a night's TOML file."""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from splitbrain.harness.options import TABLE, default_nodes, default_servers, parser
 
 if TYPE_CHECKING:
-    from splitbrain.harness.spec import Spec
+    from splitbrain.harness.store.spec import Spec
 
 TYPED = "splitbrain_typed"
 """The attribute of pytest's options that holds the result of `typed`."""

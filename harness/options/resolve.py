@@ -25,8 +25,8 @@ from splitbrain.harness.options import (
 )
 
 if TYPE_CHECKING:
-    from splitbrain.harness.spec import Spec
     from splitbrain.harness.store import TestRecord
+    from splitbrain.harness.store.spec import Spec
     from splitbrain.harness.worlds import World
 
 
@@ -90,7 +90,7 @@ def nodes(options: Options) -> list[str]:
 
     Raises SetupError if the places cannot be divided evenly among the datacenters.
     """
-    from splitbrain.harness.spec import node_names
+    from splitbrain.harness.store.spec import node_names
     from splitbrain.harness.worlds import SetupError
 
     there, datacenters = places(options), value(options, "datacenters")
@@ -119,7 +119,7 @@ def fields(options: Options) -> dict[str, Any]:
 def spec(options: Options, workload: str, nemesis: str) -> Spec:
     """Return the run of one workload under one nemesis. Raises `registry.UnknownName`."""
     from splitbrain.harness import assembly
-    from splitbrain.harness.spec import Spec
+    from splitbrain.harness.store.spec import Spec
 
     defaults = assembly.workload(workload)
     complete: dict[str, Any] = {

@@ -5,8 +5,9 @@ from __future__ import annotations
 import shlex
 import shutil
 
-from splitbrain.harness import limits, run_limits
+from splitbrain.harness import limits
 from splitbrain.harness.options import IN_MEMORY, TABLE, Options, WrongOption, default_nodes, resolve, value
+from splitbrain.harness.options import limits as run_limits
 
 
 def check(options: Options) -> None:

@@ -25,7 +25,7 @@ import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.report import carried, pages, words
+from splitbrain.harness.report import embedded_run, pages, words
 from splitbrain.harness.report.folder import Run, load, texts
 
 if TYPE_CHECKING:
@@ -72,7 +72,7 @@ def page(run: Run) -> str:
         bokeh=_packed(bokeh.encode()),
         data=_packed(_json(data)),
         protocol=data.get("protocol"),
-        carried=carried.pack(run.directory),
+        carried=embedded_run.pack(run.directory),
         texts=texts(run),
         **shown,
     )
@@ -80,7 +80,16 @@ def page(run: Run) -> str:
 
 def _content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
     """What the page's script gets, and what the template gets."""
-    from splitbrain.harness.report import cycle, evidence, linearization, logs, protocol, series, shades, told
+    from splitbrain.harness.report import (
+        cycle,
+        evidence,
+        linearization,
+        log_events,
+        logs,
+        protocol,
+        series,
+        shades,
+    )
 
     history = run.history
     seconds = series.seconds(history) if history is not None else 0.0
@@ -111,7 +120,7 @@ def _content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
     shown["pictures"] = pictures
     found = [logs.read(path, node, len(run.logs), run.began, seconds) for node, path in run.logs]
     shown["logs"] = found
-    if steps := run.steps or told.steps(found, history):
+    if steps := run.steps or log_events.steps(found, history):
         data["protocol"] = protocol.picture(steps, run.nodes, lasted, run.results, history)
     shown["levels"] = logs.LEVELS
     data["logs"] = [

@@ -15,10 +15,10 @@ from typing import TypeVar
 
 import msgspec
 
-from splitbrain.harness import protocol, redaction
 from splitbrain.harness.history import BrokenHistory, History
-from splitbrain.harness.protocol import Step
-from splitbrain.harness.store import ADAPTER, WORKLOAD, Results, TestRecord
+from splitbrain.harness.store import ADAPTER, WORKLOAD, Results, TestRecord, redaction
+from splitbrain.harness.store import protocol_trace as protocol
+from splitbrain.harness.store.protocol_trace import Step
 
 _Record = TypeVar("_Record")
 _TEXTS = frozenset(

@@ -7,10 +7,10 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.protocol import Step
 from splitbrain.harness.report.shades import Lasting
 from splitbrain.harness.report.words import value_text
 from splitbrain.harness.store import Results
+from splitbrain.harness.store.protocol_trace import Step
 from splitbrain.harness.verdict import Evidence
 
 MESSAGES_MAX = 20_000

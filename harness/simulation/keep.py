@@ -7,7 +7,7 @@ from pathlib import Path
 from splitbrain.harness import registry, store
 from splitbrain.harness.assembly import checkers_of, described, test_of, write_sources
 from splitbrain.harness.history import History, encode
-from splitbrain.harness.judge import conclude
+from splitbrain.harness.run.checking import conclude
 from splitbrain.harness.simulation import scenario
 from splitbrain.harness.simulation.sweep import Swept
 from splitbrain.harness.store import ProblemRecord, TestRecord

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from splitbrain.harness.fault_values import OBSERVED
-from splitbrain.harness.faults import PLANNED, began_ns, is_fault, is_start
+from splitbrain.harness.faults.timeline import PLANNED, began_ns, is_fault, is_start
+from splitbrain.harness.faults.values import OBSERVED
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.lookups import Lookup
-from splitbrain.harness.progress import Phases
+from splitbrain.harness.run.progress import Phases
+from splitbrain.harness.systems.lookups import Lookup
 
 RecordedFault = tuple[int, str, Any]
 """The time in nanoseconds, the function, and the value in full."""

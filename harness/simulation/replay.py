@@ -10,9 +10,9 @@ import msgspec
 from splitbrain.harness import index, registry, store
 from splitbrain.harness.assembly import checkers_of, described, write_sources
 from splitbrain.harness.history import History
-from splitbrain.harness.judge import conclude
-from splitbrain.harness.progress import Phases
-from splitbrain.harness.run import run_in
+from splitbrain.harness.run.checking import conclude
+from splitbrain.harness.run.loop import run_in
+from splitbrain.harness.run.progress import Phases
 from splitbrain.harness.simulation.scenario import Scenario, encode, shown_by
 from splitbrain.harness.store import Results
 from splitbrain.harness.test import Test

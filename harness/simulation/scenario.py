@@ -21,25 +21,27 @@ from typing import Annotated, Any
 
 import msgspec
 
-from splitbrain.harness import fault_values, limits, registry, run_limits
+from splitbrain.harness import limits, registry
 from splitbrain.harness.assembly import besides, checkers_here, record_of, test_of
-from splitbrain.harness.fault_kinds import KILL
-from splitbrain.harness.faults import kind_name
+from splitbrain.harness.faults import values as fault_values
+from splitbrain.harness.faults.kinds import KILL
+from splitbrain.harness.faults.timeline import kind_name
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.history import History, json_text
 from splitbrain.harness.history.op import decode_lines
-from splitbrain.harness.judge import judge, unanswered
-from splitbrain.harness.lookups import Lookup
-from splitbrain.harness.progress import Phases
-from splitbrain.harness.run import run_in
+from splitbrain.harness.options import limits as run_limits
+from splitbrain.harness.options.text_files import NotText, read_text
+from splitbrain.harness.run.checking import judge, unanswered
+from splitbrain.harness.run.loop import run_in
+from splitbrain.harness.run.progress import Phases
 from splitbrain.harness.simulation.names import file_stem
 from splitbrain.harness.simulation.recording import Course, recorded_faults, recorded_lookups
 from splitbrain.harness.simulation.script import Invocation, Scripted
-from splitbrain.harness.spec import BaseSpec, Spec, node_names
 from splitbrain.harness.store import KEPT, Results, TestRecord
-from splitbrain.harness.symptoms import symptoms
+from splitbrain.harness.store.signatures import symptoms
+from splitbrain.harness.store.spec import BaseSpec, Spec, node_names
+from splitbrain.harness.systems.lookups import Lookup
 from splitbrain.harness.test import Script, Test
-from splitbrain.harness.text_files import NotText, read_text
 from splitbrain.harness.verdict import Evidence
 from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.sim import Sim

@@ -34,7 +34,7 @@ import msgspec
 
 from splitbrain.harness.simulation.scenario import Fault, Played, Scenario, play
 from splitbrain.harness.simulation.script import Invocation
-from splitbrain.harness.spec import node_names
+from splitbrain.harness.store.spec import node_names
 
 RUNS_MAX = 1500
 """How many runs a shrink may take: some minutes."""

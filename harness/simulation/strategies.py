@@ -19,7 +19,7 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-from splitbrain.harness.fault_kinds import KILL, PARTITION, PAUSE, POWER
+from splitbrain.harness.faults.kinds import KILL, PARTITION, PAUSE, POWER
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.simulation.scenario import Fault, Scenario
 from splitbrain.harness.simulation.script import Invocation

@@ -27,15 +27,16 @@ from typing import NamedTuple
 
 import msgspec
 
-from splitbrain.harness import capacity, registry
+from splitbrain.harness import registry
 from splitbrain.harness.assembly import record_of
 from splitbrain.harness.assembly import workload as workload_of
-from splitbrain.harness.faults import hits, is_start
+from splitbrain.harness.faults.timeline import hits, is_start
 from splitbrain.harness.options import SIMULATED_WORLD, Options, options_for, resolve
 from splitbrain.harness.simulation.names import file_stem
 from splitbrain.harness.simulation.scenario import Scenario, Simulated, simulate_seed, write
-from splitbrain.harness.spec import BaseSpec, Spec, node_names
 from splitbrain.harness.store import KEPT, Outcome, TestRecord
+from splitbrain.harness.store.spec import BaseSpec, Spec, node_names
+from splitbrain.harness.workers import capacity
 
 RATES = (10.0, 20.0, 20.0, 60.0, 200.0)
 """Operations per second: where much is to happen in a run, and where operations are to meet each other."""
@@ -249,7 +250,7 @@ def sweep(
 
     `on`: the scheduler of a Dask cluster, whose workers do it instead of `jobs` processes here.
 
-    Raises `harness.cluster.NoCluster`, and KeyboardInterrupt; what there was until then is in `tally`, if one
+    Raises `harness.workers.dask.NoCluster`, and KeyboardInterrupt; what there was until then is in `tally`, if one
     is given.
     """
     tally = Tally() if tally is None else tally
@@ -302,9 +303,9 @@ def _keep(scenario: Scenario, path: Path, tally: Tally) -> None:
 def _results(plan: Plan, work: Iterator[tuple[str, int]], jobs: int, on: str | None) -> Iterator[Seed]:
     if on is None:
         return _run_all(plan, work, jobs)
-    from splitbrain.harness.simulation import cluster
+    from splitbrain.harness.simulation import dask
 
-    return cluster.run_all(on, plan, work)
+    return dask.run_all(on, plan, work)
 
 
 def _run_all(plan: Plan, work: Iterator[tuple[str, int]], jobs: int) -> Iterator[Seed]:

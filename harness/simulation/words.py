@@ -10,7 +10,7 @@ import msgspec
 
 from splitbrain.harness.simulation.scenario import Fault, Scenario, Simulated
 from splitbrain.harness.simulation.script import Invocation
-from splitbrain.harness.spec import node_names
+from splitbrain.harness.store.spec import node_names
 from splitbrain.harness.terminal import printable
 
 
@@ -92,7 +92,7 @@ def test(scenario: Scenario) -> str:
         elif name_of_field in ("workload", "time_limit") or value != getattr(defaults, name_of_field):
             fields.append(f"        {name_of_field}={value!r},")
     body = "\n".join(fields)
-    return ("from splitbrain.harness.lookups import Lookup\n" if scenario.lookups else "") + (
+    return ("from splitbrain.harness.systems.lookups import Lookup\n" if scenario.lookups else "") + (
         "from splitbrain.harness.simulation.scenario import Departed, Fault, Scenario, simulate\n"
         "from splitbrain.harness.simulation.script import Invocation\n\n\n"
         f"def test_{name}() -> None:\n"

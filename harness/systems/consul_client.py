@@ -21,10 +21,10 @@ from urllib.parse import quote
 
 import msgspec
 
-from splitbrain.harness.attempts import auxiliary
 from splitbrain.harness.history import Versioned
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.http import Answer, HttpClient
+from splitbrain.harness.worlds.attempts import auxiliary
 
 # A lock is lost soon after its holder has fallen silent.
 LOCK_TTL = "2s"

@@ -337,7 +337,7 @@ class Enterable(Protocol):
 
 @runtime_checkable
 class Probed(Protocol):
-    """A cluster whose links and processes can be observed, to verify faults (`harness.audit`)."""
+    """A cluster whose links and processes can be observed, to verify faults (`harness.run.audit`)."""
 
     async def send_probes(self, token: str, links: Iterable[Link], count: int) -> None:
         """Send so many datagrams over each link. Raises InjectionError if the nodes cannot."""

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from splitbrain.checkers.faults import Faults
-from splitbrain.harness.faults import Condition
+from splitbrain.harness.faults.timeline import Condition
 from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.verdict import Verdict
 

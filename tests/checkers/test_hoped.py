@@ -11,9 +11,9 @@ from splitbrain.checkers.set_full import SetFull
 from splitbrain.checkers.unpromised import Hoped, limit_to_promise
 from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.judge import judge
 from splitbrain.harness.report.words import headline
-from splitbrain.harness.run import Problem
+from splitbrain.harness.run.checking import judge
+from splitbrain.harness.run.loop import Problem
 from splitbrain.harness.systems import Exemption, Promise
 
 NODES = ("n1", "n2", "n3")

@@ -11,8 +11,8 @@ from splitbrain.checkers.elle.transactions import Workload
 from splitbrain.checkers.isolation import Isolation
 from splitbrain.checkers.transactions import Transactions
 from splitbrain.harness.history import History, formats
-from splitbrain.harness.judge import judge
 from splitbrain.harness.report.words import headline, models_texts
+from splitbrain.harness.run.checking import judge
 from splitbrain.harness.verdict import Models
 
 # Two transactions at once at PostgreSQL's repeatable read: each reads both lists, and appends to one.

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from splitbrain.checkers.transactions import Transactions
-from splitbrain.harness.compilation import HEARD, TOLD
 from splitbrain.harness.history import History
+from splitbrain.harness.kernels.cache import HEARD, TOLD
 
 Record = Callable[..., History]
 

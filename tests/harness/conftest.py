@@ -14,8 +14,8 @@ from splitbrain import nemesis
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.interpreter import Client
-from splitbrain.harness.run import Inspect, Result, run
+from splitbrain.harness.run.interpreter import Client
+from splitbrain.harness.run.loop import Inspect, Result, run
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.clients import KV
 from splitbrain.harness.systems.memory import Memory as MemorySystem
@@ -192,8 +192,8 @@ def bench(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Bench:
     async def not_asked(*_: object) -> None:
         """Whether every node serves before the run begins: many clients here are made to fail, or to hang."""
 
-    monkeypatch.setattr("splitbrain.harness.setup.await_nodes", not_asked)
-    monkeypatch.setattr("splitbrain.harness.run.QUIET", 0.0)
+    monkeypatch.setattr("splitbrain.harness.run.startup.await_nodes", not_asked)
+    monkeypatch.setattr("splitbrain.harness.run.loop.QUIET", 0.0)
     workload = Registers()
     test = Test(
         name="bench",

@@ -14,7 +14,7 @@ import pytest
 BEGUN = """
 import os, sys, time
 from splitbrain.harness import ahead, compilation
-from splitbrain.harness.ahead import Ahead
+from splitbrain.harness.execution.warmup import Ahead
 
 process = Ahead(["register"])
 print(process._process.pid if process._process else 0, flush=True)
@@ -97,7 +97,7 @@ def compiling():
     for process in Path("/proc").glob("[0-9]*"):
         try:
             parent = (process / "stat").read_text().rpartition(")")[2].split()[1]
-            if int(parent) == os.getpid() and b"harness.ahead" in (process / "cmdline").read_bytes():
+            if int(parent) == os.getpid() and b"harness.execution.warmup" in (process / "cmdline").read_bytes():
                 found.append(process.name)
         except OSError:
             pass  # it has ended

@@ -24,7 +24,7 @@ LATE = 3 * PATIENCE
 
 @pytest.fixture(autouse=True)
 def _impatient(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("splitbrain.harness.interpreter.PATIENCE", PATIENCE)
+    monkeypatch.setattr("splitbrain.harness.run.interpreter.PATIENCE", PATIENCE)
     # One node, since every other would get a client of its own for the final reads.
     bench.change(operation_timeout=1.0, concurrency=1, options=Options(nodes=("n1",), servers=1))
 

@@ -15,8 +15,8 @@ import numba
 import pytest
 from numba.core import event
 
-from splitbrain.harness.compilation import _STATES_KEPT, TOLD, Compilation
-from splitbrain.harness.sources import SOURCES
+from splitbrain.harness.kernels.cache import _STATES_KEPT, TOLD, Compilation
+from splitbrain.harness.kernels.sources import SOURCES
 
 pytestmark = pytest.mark.xdist_group("compilation")  # a process that has loaded Numba is dear
 
@@ -57,7 +57,7 @@ def test_compilation_is_told_once_and_timed() -> None:
 
 KERNEL = """
 import sys
-from splitbrain.harness.compilation import HEARD, folder, njit
+from splitbrain.harness.kernels.cache import HEARD, folder, njit
 
 @njit(cache=True, nogil=True)
 def double(x: int) -> int:
@@ -130,7 +130,7 @@ def compiled(said: Said) -> Compiled:
 def clone(tmp_path: Path) -> Path:
     """Of all that kernels are compiled from."""
     clone = tmp_path / "clone"
-    for source in (*SOURCES, "harness/__init__.py", "harness/sources.py", "splitbrain/__init__.py"):
+    for source in (*SOURCES, "harness/__init__.py", "harness/kernels/sources.py", "splitbrain/__init__.py"):
         (clone / source).parent.mkdir(parents=True, exist_ok=True)
         copy = shutil.copytree if (ROOT / source).is_dir() else shutil.copy
         copy(ROOT / source, clone / source)
@@ -170,13 +170,13 @@ def test_an_edited_file_costs_the_kernels_that_depend_on_it_and_no_others(
     for name, constant in (("one", "from splitbrain.checkers.constant import ADDED"), ("other", "ADDED = 1")):
         (clone / "checkers" / f"{name}.py").write_text(
             f"{constant}\n"
-            "from splitbrain.harness.compilation import njit\n"
+            "from splitbrain.harness.kernels.cache import njit\n"
             "@njit(cache=True, nogil=True)\n"
             "def more(x: int) -> int:\n"
             "    return x + ADDED\n"
         )
     code = """
-from splitbrain.harness.compilation import HEARD
+from splitbrain.harness.kernels.cache import HEARD
 from splitbrain.checkers import one, other
 print(other.more(1), HEARD.kernels, one.more(1), HEARD.kernels)
 """
@@ -196,7 +196,7 @@ def test_a_source_that_is_edited_while_a_process_runs_is_compiled_anew_by_the_ne
     constant.write_text("ADDED = 1\n")
     (clone / "checkers" / "kernel.py").write_text(
         "from splitbrain.checkers.constant import ADDED\n"
-        "from splitbrain.harness.compilation import njit\n"
+        "from splitbrain.harness.kernels.cache import njit\n"
         "@njit(cache=True, nogil=True)\n"
         "def more(x: int) -> int:\n"
         "    return x + ADDED\n"
@@ -209,7 +209,7 @@ def test_a_source_that_is_edited_while_a_process_runs_is_compiled_anew_by_the_ne
 
 def test_kernels_that_close_over_different_values_are_different(tmp_path: Path, said: Said) -> None:
     code = """
-from splitbrain.harness.compilation import HEARD, njit
+from splitbrain.harness.kernels.cache import HEARD, njit
 
 def adding(n: int) -> object:
     @njit(cache=True, nogil=True)
@@ -234,7 +234,7 @@ def test_kernels_that_are_used_are_kept_however_many_others_are_compiled(
         folder.mkdir(exist_ok=True)
         os.utime(folder, (time.time() - 1000 * age,) * 2)
     assert not compiled(tmp_path)[0]
-    code = "from pathlib import Path; from splitbrain.harness.compilation import _prepare; "
+    code = "from pathlib import Path; from splitbrain.harness.kernels.cache import _prepare; "
     said(code + f"_prepare(Path({str(used.with_name('new'))!r}))", tmp_path)
     assert {folder.name for folder in used.parent.iterdir()} == {
         "new",
@@ -248,7 +248,9 @@ def test_a_folder_that_cannot_be_written_is_no_trouble(
 ) -> None:
     (tmp_path / "file").touch()
     assert (
-        said(KERNEL + "from splitbrain.harness.compilation import done; print(done())", tmp_path / "file")[-1]
+        said(KERNEL + "from splitbrain.harness.kernels.cache import done; print(done())", tmp_path / "file")[
+            -1
+        ]
         == "1"
     )
     assert compiled(tmp_path / "file")[0]

@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from splitbrain.harness import generator as gen
+from splitbrain.harness.execution.inspection import keep
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import NEMESIS, Op
-from splitbrain.harness.inspection import keep
-from splitbrain.harness.judge import judge
-from splitbrain.harness.run import Problem
+from splitbrain.harness.run.checking import judge
+from splitbrain.harness.run.loop import Problem
 from splitbrain.harness.systems.clients import KV
 from splitbrain.harness.verdict import Violation
 from splitbrain.harness.worlds import Cluster

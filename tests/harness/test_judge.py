@@ -13,10 +13,10 @@ from typing import cast
 import pytest
 
 from splitbrain.harness import report, store
-from splitbrain.harness.compilation import HEARD
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.judge import check, conclude, judge
-from splitbrain.harness.run import Problem, ProblemKind
+from splitbrain.harness.kernels.cache import HEARD
+from splitbrain.harness.run.checking import check, conclude, judge
+from splitbrain.harness.run.loop import Problem, ProblemKind
 from splitbrain.harness.simulation.scenario import shown_by
 from splitbrain.harness.store import EXIT_CODES, Outcome
 from splitbrain.harness.verdict import Validity, Verdict

@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from splitbrain.harness import generator as gen
-from splitbrain.harness.faults import Fault, faults
+from splitbrain.harness.faults.timeline import Fault, faults
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Refused
@@ -35,7 +35,7 @@ def partitioned(bench: Bench) -> list[Fault]:
 def test_it_is_asked_when_the_fault_begins_and_again_until_it_is_over(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("splitbrain.harness.leaders.POLL", 0.05)
+    monkeypatch.setattr("splitbrain.harness.run.leaders.POLL", 0.05)
     answers = ["n1", "n1", "n1", None, "n2"]
 
     class Elects(Memory):
@@ -51,7 +51,7 @@ def test_it_is_asked_when_the_fault_begins_and_again_until_it_is_over(
 def test_a_question_that_hangs_is_asked_again(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     """As one does that went to a node which was paused then."""
     monkeypatch.setattr("splitbrain.harness.systems.LEADER_SECONDS", 0.05)
-    monkeypatch.setattr("splitbrain.harness.leaders.POLL", 0.05)
+    monkeypatch.setattr("splitbrain.harness.run.leaders.POLL", 0.05)
 
     class Hangs(Memory):
         asked = 0

@@ -12,7 +12,7 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.night import plan, work
 from splitbrain.harness.options import TABLE, WrongOption, rerun, resolve, validate
 from splitbrain.harness.simulation import scenario, sweep
-from splitbrain.harness.spec import Spec
+from splitbrain.harness.store.spec import Spec
 
 SAMPLES = {
     "world": {"world": "sim"},

@@ -8,9 +8,9 @@ import time
 
 import pytest
 
-from splitbrain.harness.compilation import HEARD, Compilation
 from splitbrain.harness.history import NEMESIS, Op
-from splitbrain.harness.progress import Progress, kernels_told
+from splitbrain.harness.kernels.cache import HEARD, Compilation
+from splitbrain.harness.run.progress import Progress, kernels_told
 from splitbrain.harness.test import Mark
 
 
@@ -59,13 +59,13 @@ def test_ctrl_c_at_the_very_beginning_leaves_the_terminal_its_cursor(monkeypatch
 
 
 def test_whoever_waits_for_kernels_is_told_how_many_are_done(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("splitbrain.harness.progress._PLAIN_SECONDS", 0.01)
+    monkeypatch.setattr("splitbrain.harness.run.progress._PLAIN_SECONDS", 0.01)
     told = io.StringIO()
     with kernels_told("register", told):
         HEARD.on_start()
         try:
             for done in (7, 8):
-                monkeypatch.setattr("splitbrain.harness.progress.done", lambda done=done: done)
+                monkeypatch.setattr("splitbrain.harness.run.progress.done", lambda done=done: done)
                 deadline = time.monotonic() + 10
                 while f"register  compiling kernels: {done} done" not in told.getvalue():
                     assert time.monotonic() < deadline, told.getvalue()

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.raised import raised
+from splitbrain.harness.errors import raised
 from splitbrain.harness.worlds import ClientError
 
 

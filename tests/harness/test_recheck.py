@@ -13,10 +13,10 @@ import pytest
 from splitbrain import workloads
 from splitbrain.harness import assembly, cli, options, registry, store
 from splitbrain.harness.execution import execute
+from splitbrain.harness.execution.recheck import stored_test
 from splitbrain.harness.history import History
-from splitbrain.harness.judge import judge
 from splitbrain.harness.options import resolve
-from splitbrain.harness.recheck import stored_test
+from splitbrain.harness.run.checking import judge
 from splitbrain.harness.simulation.replay import replay
 from splitbrain.harness.simulation.scenario import Fault, Scenario
 from splitbrain.harness.simulation.script import Invocation

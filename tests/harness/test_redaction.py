@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness import redaction
+from splitbrain.harness.store import redaction
 
 KEY = "c2VjcmV0LW9mLXNpeHRlZQ=="
 TOKEN = "7f0b1c52-4e0e-4c55-9d35-0d6a3f6f2b11"

@@ -2,10 +2,9 @@
 
 import pytest
 
-from splitbrain.harness import run_limits
 from splitbrain.harness.cli import main
 from splitbrain.harness.night import plan
-from splitbrain.harness.options import parsed, validate
+from splitbrain.harness.options import limits, parsed, validate
 from splitbrain.harness.simulation import scenario
 
 RUN = '[[runs]]\nworld = "sim"\nworkload = "register"\n'
@@ -94,7 +93,7 @@ def test_a_bad_scenario_is_refused_in_one_line(tmp_path, capsys, command, case):
 def test_an_oversized_scenario_is_refused(tmp_path, capsys):
     path = tmp_path / "scenario.json"
     with path.open("wb") as file:
-        file.truncate(run_limits.SCENARIO_SIZE.default + 1)
+        file.truncate(limits.SCENARIO_SIZE.default + 1)
     assert "256 MB" in refusal(capsys, 65, "replay", str(path))
 
 

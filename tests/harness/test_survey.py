@@ -8,7 +8,7 @@ import pytest
 
 from splitbrain.harness import registry
 from splitbrain.harness.cli import main
-from splitbrain.harness.survey import Row, Run, write
+from splitbrain.harness.cli.survey import Row, Run, write
 
 
 def row(system: str, expected: str, *outcomes: str) -> Row:

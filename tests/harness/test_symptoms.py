@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.store import Outcome, ProblemRecord, Results
-from splitbrain.harness.symptoms import general, symptoms
+from splitbrain.harness.store.signatures import general, symptoms
 from splitbrain.harness.verdict import Evidence, Verdict
 
 

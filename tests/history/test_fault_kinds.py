@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 from splitbrain import nemesis
 from splitbrain.checkers.total_availability import TotalAvailability
 from splitbrain.checkers.versions.servers import Servers
-from splitbrain.harness import faults
 from splitbrain.harness.cli import main
-from splitbrain.harness.fault_kinds import KINDS
+from splitbrain.harness.faults import timeline
+from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.history import NEMESIS, History, Op
 
 ROOT = Path(__file__).parents[2]
@@ -107,15 +107,15 @@ VALUES = st.recursive(
 )
 
 
-@given(st.lists(st.tuples(st.sampled_from([*sorted(faults.FAULTS), "start", "start-own"]), VALUES)))
+@given(st.lists(st.tuples(st.sampled_from([*sorted(timeline.FAULTS), "start", "start-own"]), VALUES)))
 def test_the_timeline_reads_values_of_any_form(operations):
     foreign = history([event for f, value in operations for event in fault(f, value)])
     starts = sum(f.startswith("start-") for f, _ in operations)
-    found = faults.faults(foreign)
+    found = timeline.faults(foreign)
     assert len(found) == starts
-    assert sum(faults.hits(one.value) for one in found) <= starts
-    assert faults.conditions(foreign)[0].whole
-    assert faults.Restarts(foreign).life("n1", -1) == 0
+    assert sum(timeline.hits(one.value) for one in found) <= starts
+    assert timeline.conditions(foreign)[0].whole
+    assert timeline.Restarts(foreign).life("n1", -1) == 0
 
 
 def test_a_history_with_jepsens_partitions_is_checked(tmp_path, capsys):
@@ -140,7 +140,7 @@ def test_every_nemesis_has_a_record():
 
 
 def test_no_checker_names_a_fault():
-    names = {*KINDS, *faults.FAULTS, "start-", "stop-"}
+    names = {*KINDS, *timeline.FAULTS, "start-", "stop-"}
     found = [
         f"{path.relative_to(ROOT)}:{node.lineno}: {node.value}"
         for path in (ROOT / "checkers").rglob("*.py")

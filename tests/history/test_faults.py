@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness.faults import Condition, Fault, conditions, faults, hits, last_heal_ns, meant
+from splitbrain.harness.faults.timeline import Condition, Fault, conditions, faults, hits, last_heal_ns, meant
 from splitbrain.harness.history import NEMESIS, History, Op
 
 NODES = ("n1", "n2", "n3")

@@ -11,10 +11,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from splitbrain.harness import judge, store
+from splitbrain.harness import store
 from splitbrain.harness.assembly import checkers_of, test_of
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.run import run_in
+from splitbrain.harness.run import checking
+from splitbrain.harness.run.loop import run_in
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.worlds.memory import Memory
 
@@ -60,7 +61,7 @@ def drive(real: Real, directory: Path) -> tuple[TestRecord, Results]:
     record = msgspec.structs.replace(record, extra={}, reads="consistent")
     store.write_test(directory, record)
     history = History.read(directory / "history.jsonl")
-    results = judge.judge(history, checkers_of(test_of(record)), problems)
+    results = checking.judge(history, checkers_of(test_of(record)), problems)
     store.write_results(directory, results)
     return record, results
 

@@ -13,9 +13,9 @@ from splitbrain.harness.index.bugs import Bug, bugs
 from splitbrain.harness.index.digests import Digest
 from splitbrain.harness.index.nights import Night
 from splitbrain.harness.index.view import view
-from splitbrain.harness.night import record
-from splitbrain.harness.night.record import EntryRecord, NightRecord, PlanRecord
 from splitbrain.harness.store import Outcome
+from splitbrain.harness.store import night as record
+from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord
 from tests.index.conftest import Nights
 
 LOST, STALE = "Acknowledged writes were lost", "Stale reads"

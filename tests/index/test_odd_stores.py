@@ -13,7 +13,7 @@ import pytest
 
 from splitbrain.harness import cli, index, store
 from splitbrain.harness.index import nights as index_nights
-from splitbrain.harness.night import record
+from splitbrain.harness.store import night as record
 from tests.index.conftest import Nights
 from tests.index.test_bugs import entry, plan
 from tests.index.test_page import text_of

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from splitbrain.harness.interpreter import Client
+from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import KV
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster

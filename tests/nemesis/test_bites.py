@@ -13,7 +13,7 @@ import pytest
 
 from splitbrain import nemesis
 from splitbrain.harness import generator as gen
-from splitbrain.harness.faults import hits
+from splitbrain.harness.faults.timeline import hits
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import invocations, perfect
 from splitbrain.harness.systems import Options

@@ -87,7 +87,7 @@ def test_anybodys_fault_is_injected_healed_and_told(tmp_path: Path) -> None:
 
 
 def test_while_anybodys_fault_lasts_nobody_knows_what_works() -> None:
-    from splitbrain.harness.faults import conditions, last_heal_ns
+    from splitbrain.harness.faults.timeline import conditions, last_heal_ns
 
     events = [("start-fill-disk", 1), ("start-fill-disk", 2), ("stop-fill-disk", 3), ("stop-fill-disk", 4)]
     history = History(

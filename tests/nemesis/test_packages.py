@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 
 from splitbrain import nemesis
-from splitbrain.harness import fault_values
 from splitbrain.harness import generator as gen
-from splitbrain.harness.faults import CHECK_OFFSETS
+from splitbrain.harness.faults import values
+from splitbrain.harness.faults.timeline import CHECK_OFFSETS
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import invocations, perfect
 from splitbrain.harness.history import Op
@@ -371,7 +371,7 @@ def test_what_is_spelt_out_and_cannot_be_done_is_no_fault_that_was_done(
 def test_what_any_nemesis_does_can_be_written_into_a_scenario() -> None:
     for factory in {**nemesis.registry(), **nemesis.beyond()}.values():
         made = factory(5, nemesis.Timing(15.0), Random(1), ALL)
-        assert made.nemesis.fs - {CHECK_OFFSETS} <= fault_values.FAULTS
+        assert made.nemesis.fs - {CHECK_OFFSETS} <= values.FAULTS
 
 
 def test_a_node_that_fell_into_a_trap_and_did_not_come_back_is_told_whatever_the_reason(

@@ -9,7 +9,7 @@ from splitbrain import Nemesis
 from splitbrain.harness import store
 from splitbrain.harness.assembly import test_of as assemble
 from splitbrain.harness.cli import main
-from splitbrain.harness.faults import conditions, effective_faults, faults
+from splitbrain.harness.faults.timeline import conditions, effective_faults, faults
 from splitbrain.harness.history import History
 from splitbrain.harness.simulation.scenario import simulate, simulate_seed
 from splitbrain.harness.simulation.sweep import Plan
@@ -66,8 +66,8 @@ def test_a_fault_that_does_nothing_fails_the_run(monkeypatch, method, nemesis, c
 
 
 def test_real_probes_find_a_cut_that_misses_one_direction(monkeypatch, tmp_path):
-    from splitbrain.harness.progress import Phases
-    from splitbrain.harness.run import run_in
+    from splitbrain.harness.run.loop import run_in
+    from splitbrain.harness.run.progress import Phases
     from splitbrain.harness.worlds.netns.cluster import Netns
 
     cut = NetnsCluster.cut
@@ -216,7 +216,7 @@ def test_a_node_that_the_workload_does_not_ask_during_the_recovery_is_probed(mon
 
     only_n1 = generator.on_threads(lambda thread: thread == 0, generator.repeat(Operation("read", key="x")))
     monkeypatch.setattr(Register, "generator", lambda self, test: only_n1)
-    monkeypatch.setattr("splitbrain.harness.run.QUIET", 0.0)
+    monkeypatch.setattr("splitbrain.harness.run.loop.QUIET", 0.0)
     played = run("none", time_limit=1.0)
     assert not played.results.problems
     assert {op.node for op in played.history.ops if op.type == "ok"} == {"n1", "n2", "n3"}

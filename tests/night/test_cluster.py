@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.night import record
 from splitbrain.harness.simulation.sweep import Plan, Seed, Tally, sweep
+from splitbrain.harness.store import night as record
 from splitbrain.harness.store import runs
 from tests.night.test_night import begin, last, plan
 

@@ -10,11 +10,12 @@ from typing import IO
 import pytest
 
 from splitbrain.harness import store
-from splitbrain.harness.night import conductor, record
-from splitbrain.harness.night.conductor import Conductor
+from splitbrain.harness.night import scheduler
 from splitbrain.harness.night.process import Worker
-from splitbrain.harness.night.record import EntryRecord, NightRecord, PlanRecord, RunRecord
+from splitbrain.harness.night.scheduler import Conductor
 from splitbrain.harness.night.work import Job
+from splitbrain.harness.store import night as record
+from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord
 
 
 class Done:
@@ -132,7 +133,7 @@ def test_two_runs_never_share_a_host(tmp_path: Path) -> None:
 def test_nothing_begins_on_a_disk_that_is_nearly_full(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(conductor, "_ROOM_BYTES", 1 << 60)
+    monkeypatch.setattr(scheduler, "_ROOM_BYTES", 1 << 60)
     machines = Machines()
     with pytest.raises(store.StoreError, match="too few for another run"):
         night(tmp_path, machines, entry("set"))

@@ -15,12 +15,14 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from splitbrain.harness import cli, index, locks, store
-from splitbrain.harness.night import record, work
+from splitbrain.harness import cli, index, store
+from splitbrain.harness.night import work
 from splitbrain.harness.night.plan import read as read_plan
-from splitbrain.harness.night.record import EntryRecord, NightRecord
 from splitbrain.harness.simulation import shrink, sweep
 from splitbrain.harness.simulation.scenario import read, simulate, simulate_seed
+from splitbrain.harness.store import file_locks
+from splitbrain.harness.store import night as record
+from splitbrain.harness.store.night import EntryRecord, NightRecord
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -193,7 +195,7 @@ def test_a_night_that_was_interrupted_is_true_and_goes_on_when_asked(number: int
     if number != signal.SIGKILL:
         assert "continue it with splitbrain night --resume" in err
     # Whatever was under way notices by itself that its night is dead: soon, and long before its own end.
-    wait_for(lambda: not any(locks.held(history.parent / store.LOCK) for history in histories))
+    wait_for(lambda: not any(file_locks.held(history.parent / store.LOCK) for history in histories))
     for history in histories:
         assert (history.parent / "report.html").exists() == (number != signal.SIGKILL)
     sizes = [history.stat().st_size for history in histories]

@@ -9,9 +9,9 @@ import pytest
 from splitbrain import workloads
 from splitbrain.harness import registry
 from splitbrain.harness.night import order, plan
-from splitbrain.harness.night.record import EntryRecord, NightRecord, PlanRecord, RunRecord
 from splitbrain.harness.options import NIGHTLY
 from splitbrain.harness.store import Outcome
+from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord
 
 
 def read(tmp_path: Path, text: str, *given: str) -> plan.Plan:

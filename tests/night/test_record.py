@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.night import record
-from splitbrain.harness.night.record import EntryRecord, NightRecord, PlanRecord
 from splitbrain.harness.store import StoreError
+from splitbrain.harness.store import night as record
+from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord
 
 NIGHT = NightRecord(
     started="2026-01-01T22:00:00+0000",

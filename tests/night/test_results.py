@@ -9,9 +9,9 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from splitbrain.harness.night.cluster import Remote, Result
-from splitbrain.harness.night.record import EntryRecord, RunRecord
+from splitbrain.harness.night.dask import Remote, Result
 from splitbrain.harness.night.work import Job
+from splitbrain.harness.store.night import EntryRecord, RunRecord
 
 
 def receive(root, members, folder="run"):

@@ -19,13 +19,15 @@ import msgspec
 import pytest
 
 from splitbrain.harness import cli
+from splitbrain.harness.cli import night as command_line
 from splitbrain.harness.index import nights as index_nights
-from splitbrain.harness.night import command_line, order, record
-from splitbrain.harness.night.cluster import Remote, Result
-from splitbrain.harness.night.conductor import Conductor
-from splitbrain.harness.night.record import EntryRecord, NightRecord, PlanRecord, RunRecord
+from splitbrain.harness.night import order
+from splitbrain.harness.night.dask import Remote, Result
+from splitbrain.harness.night.scheduler import Conductor
 from splitbrain.harness.night.work import Job
 from splitbrain.harness.store import StoreError
+from splitbrain.harness.store import night as record
+from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord, RunRecord
 
 
 def entry(workload: str = "set", **what: Any) -> EntryRecord:

@@ -11,9 +11,9 @@ import pytest
 from selenium.webdriver import Keys
 
 import splitbrain.harness.report
-from splitbrain.harness import protocol
 from splitbrain.harness.cli import main
 from splitbrain.harness.report import screenshot
+from splitbrain.harness.store import protocol_trace
 from splitbrain.harness.verdict import Evidence
 from tests.test_lessons import COMMANDS
 
@@ -64,7 +64,7 @@ def small(synthetic: Callable[..., Any], tmp_path_factory: pytest.TempPathFactor
 def large(synthetic: Callable[..., Any], tmp_path_factory: pytest.TempPathFactory) -> Path:
     """With a minute of protocol."""
     folder = synthetic(100_000).write(tmp_path_factory.mktemp("large"))
-    protocol.write(folder, requests(10_000, seconds=60), began=0.0)
+    protocol_trace.write(folder, requests(10_000, seconds=60), began=0.0)
     return splitbrain.harness.report.write(folder)
 
 
@@ -461,7 +461,7 @@ def test_a_filter_keeps_the_matching_messages_and_their_replies(
     chromium: Any, synthetic: Callable[..., Any], tmp_path: Path
 ) -> None:
     folder = synthetic(600).write(tmp_path)
-    protocol.write(folder, requests(20, seconds=10), began=0.0)
+    protocol_trace.write(folder, requests(20, seconds=10), began=0.0)
     screenshot.show(chromium, splitbrain.harness.report.write(folder))
     search = chromium.find_element("css selector", "#protocol [type=search]")
     for words, shown in (

@@ -14,7 +14,7 @@ import pytest
 from splitbrain.harness import cli, registry, store
 from splitbrain.harness.assembly import test_of as assembled
 from splitbrain.harness.execution import execute
-from splitbrain.harness.report import carried
+from splitbrain.harness.report import embedded_run
 from splitbrain.harness.simulation.sweep import Plan
 from splitbrain.harness.store import TestRecord
 
@@ -96,6 +96,6 @@ def test_a_page_without_a_run_is_told(
 def test_a_run_that_is_too_long_is_not_carried_and_the_page_says_so(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(carried, "PACKED_MAX", 100)
+    monkeypatch.setattr(embedded_run, "PACKED_MAX", 100)
     directory, _ = ran(folder)
     assert "The run is too long to embed in this file" in (directory / "report.html").read_text()

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.attempts import ATTEMPT, Attempt, auxiliary, open_attempt
 from splitbrain.harness.history import Op
 from splitbrain.harness.simulation.scenario import read, simulate
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.consul_client import ConsulKV
+from splitbrain.harness.worlds.attempts import ATTEMPT, Attempt, auxiliary, open_attempt
 from splitbrain.harness.worlds.sim.ledger import INVARIANT, Ledger
 from splitbrain.impl.features import sessions
 from splitbrain.impl.features.events import Fire

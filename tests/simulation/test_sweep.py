@@ -16,7 +16,7 @@ import pytest
 from splitbrain import workloads
 from splitbrain.harness import assembly
 from splitbrain.harness.cli import main
-from splitbrain.harness.progress import Phases
+from splitbrain.harness.run.progress import Phases
 from splitbrain.harness.simulation.scenario import Fault, Scenario, read, simulate, simulate_seed
 from splitbrain.harness.simulation.shrink import shrink
 from splitbrain.harness.simulation.sweep import Plan, Seed, Tally, parse_seeds, reached, run_seed, sweep

@@ -14,12 +14,11 @@ import pytest
 
 from splitbrain.checkers.counter import Counter
 from splitbrain.checkers.set_full import SetFull
-from splitbrain.harness import protocol
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.simulation.scenario import Fault, Scenario, play, read
 from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.simulation.shrink import shrink
-from splitbrain.harness.store import Results, read_results
+from splitbrain.harness.store import Results, protocol_trace, read_results
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.maelstrom.client import Client
 from splitbrain.harness.systems.maelstrom.journal import Clock, Journal
@@ -67,7 +66,7 @@ def test_messages_that_are_told_once_are_lost_where_a_link_was_cut(tmp_path: Pat
     options = "--workload=set", "--nemesis=partition:halves", "--time-limit=5", "--setting=convergence=2"
     results = run(tmp_path, "./node.py", *options)
     assert results.outcome == "invalid" and "Lost" in results.summary, results
-    steps = protocol.read(tmp_path / "latest")
+    steps = protocol_trace.read(tmp_path / "latest")
     assert any(step.says.startswith("gossip") and step.arrived is None for step in steps)
     assert any(step.says.startswith("gossip") and step.arrived is not None for step in steps)
     assert {step.to for step in steps if step.says.startswith("topology ")} == {"n1", "n2", "n3"}

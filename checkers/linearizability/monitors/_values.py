@@ -8,7 +8,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common.values import hashable
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 
 def ids_of(values: list[Any]) -> NDArray[np.int64]:

@@ -27,7 +27,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability.models import ModelFailed
 from splitbrain.checkers.linearizability.monitors import Ambiguous, Calls, Violation
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 SHOWN_MAX = 30
 """Adds are counted, and shown if they are no more than this."""

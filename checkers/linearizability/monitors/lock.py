@@ -22,7 +22,7 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability.models import Lock, ModelFailed
 from splitbrain.checkers.linearizability.monitors import Calls, Violation
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 SOUND, NOT_HELD, HELD_ALREADY = range(3)
 

@@ -41,7 +41,7 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     empty_moments,
     first_within,
 )
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 
 def monitor(calls: Calls) -> Violation | None:

@@ -37,7 +37,7 @@ from splitbrain.checkers.linearizability.monitors._containers import (
     emptiness,
     empty_moments,
 )
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 
 def monitor(calls: Calls) -> Violation | None:

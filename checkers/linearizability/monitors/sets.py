@@ -38,7 +38,7 @@ from splitbrain.checkers.linearizability.models import ModelFailed
 from splitbrain.checkers.linearizability.monitors import Ambiguous, Calls, Violation
 from splitbrain.checkers.linearizability.monitors._switches import DOWN, SEES_DOWN, SEES_UP, UP, first_stuck
 from splitbrain.checkers.linearizability.monitors._values import ids_of
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 Moments = NDArray[np.int64]
 Positions = NDArray[np.int64]

@@ -59,7 +59,7 @@ from splitbrain.checkers.linearizability.monitors._trees import (
     tree_of,
     uncover,
 )
-from splitbrain.harness.compilation import njit
+from splitbrain.harness.kernels.cache import njit
 
 
 def monitor(calls: Calls) -> Violation | None:

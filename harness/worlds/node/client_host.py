@@ -36,7 +36,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
-from splitbrain.harness.raised import raised
+from splitbrain.harness.errors import raised
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 
 LENGTH_BYTES = 4

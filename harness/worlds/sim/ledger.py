@@ -24,8 +24,8 @@ from typing import Protocol, runtime_checkable
 
 import msgspec
 
-from splitbrain.harness.attempts import ATTEMPT, Attempt
 from splitbrain.harness.history import Op
+from splitbrain.harness.worlds.attempts import ATTEMPT, Attempt
 
 INVARIANT = "Failed Operations Have No Effect"
 

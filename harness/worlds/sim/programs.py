@@ -49,7 +49,7 @@ from pathlib import Path
 from types import CodeType, ModuleType
 from typing import Any, Protocol, runtime_checkable
 
-from splitbrain.harness.raised import raised
+from splitbrain.harness.errors import raised
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.sim.clock import Clock
 from splitbrain.harness.worlds.sim.disk import ProcessDisk
@@ -111,7 +111,7 @@ class Telling(Protocol):
         ...
 
     def told(self) -> Sequence[Mapping[str, Any]]:
-        """The steps, with the fields of `harness.protocol.Step`."""
+        """The steps, with the fields of `harness.store.protocol_trace.Step`."""
         ...
 
 

@@ -29,8 +29,8 @@ from contextvars import copy_context
 from itertools import islice
 from typing import TYPE_CHECKING, Any, cast
 
-from splitbrain.harness.attempts import ATTEMPT, open_attempt
 from splitbrain.harness.worlds import ORDINARY
+from splitbrain.harness.worlds.attempts import ATTEMPT, open_attempt
 from splitbrain.harness.worlds.sim.hosts import Wire
 from splitbrain.harness.worlds.sim.loop import Callback
 from splitbrain.harness.worlds.sim.process import Process, harness_context

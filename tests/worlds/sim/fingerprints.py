@@ -13,13 +13,13 @@ from tempfile import TemporaryDirectory
 
 from splitbrain.harness.assembly import test_of
 from splitbrain.harness.history import Op
-from splitbrain.harness.run import run
+from splitbrain.harness.run.loop import run
 from splitbrain.harness.store import TestRecord
 from splitbrain.harness.worlds.sim import Sim
 
 
 class Nobody:
-    """Implements `harness.run.Observer`."""
+    """Implements `harness.run.loop.Observer`."""
 
     def phase(self, name: str) -> None:
         pass

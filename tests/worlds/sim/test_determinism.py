@@ -66,7 +66,7 @@ def test_another_seed_gives_another_run() -> None:
 def test_a_seed_gives_the_same_run_on_every_other_python_here(python: str | None) -> None:
     if python is None:
         pytest.skip("there is no other Python here (their folders can be given as SPLITBRAIN_PYTHONS)")
-    modules = ("harness.run", "harness.worlds.sim", "impl.program", "workloads.register")
+    modules = ("harness.run.loop", "harness.worlds.sim", "impl.program", "workloads.register")
     needed = "; ".join(f"import splitbrain.{module}" for module in modules)
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     if subprocess.run([python, "-c", needed], env=environment, capture_output=True, check=False).returncode:

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.cli import hosts as hosts_command
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.ssh import hosts, hosts_command
+from splitbrain.harness.worlds.ssh import hosts
 from splitbrain.harness.worlds.ssh.hosts import Host
 
 VAGRANT = """

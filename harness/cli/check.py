@@ -1,0 +1,295 @@
+"""The commands that read histories: `splitbrain check` and `splitbrain export`."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import tempfile
+from collections.abc import Callable, Collection
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from splitbrain.harness import limits
+from splitbrain.harness.cli import BROKEN_INPUT, USAGE_ERROR
+from splitbrain.harness.history import BrokenHistory, History, arguments, edn, files, formats
+from splitbrain.harness.terminal import printable
+
+if TYPE_CHECKING:
+    from splitbrain.harness.store import Outcome, Results
+    from splitbrain.harness.test import Checker
+
+_DEFAULT_MODEL = "cas-register"
+
+
+def add_check(commands: Any) -> None:
+    """Add `check` to the subparsers of `splitbrain`."""
+    check = commands.add_parser(
+        "check", help="check stored runs or external histories; print one verdict per line"
+    )
+    check.add_argument(
+        "--model",
+        help="the model or checker to use: a name from docs/checkers.md, or your own as module:Class "
+        "(default: the run's own checkers; cas-register or kv for a history file)",
+    )
+    check.add_argument(
+        "--elle-command",
+        metavar="COMMAND",
+        help="check transactions with this elle-cli-compatible command instead of elle-py: 'java -jar "
+        "elle-cli.jar'",
+    )
+    check.add_argument(
+        "--failed-cas",
+        choices=("dropped", "observed"),
+        default="dropped",
+        help="the meaning of a failed compare-and-set: no information (dropped), or that the register had "
+        "a different value (observed)",
+    )
+    check.add_argument(
+        "--initial",
+        metavar="VALUE",
+        help="the objects' initial value, in EDN or JSON; for registers, a map gives one per key (default: "
+        "empty; inferred for registers in external histories)",
+    )
+    check.add_argument(
+        "paths",
+        nargs="+",
+        type=Path,
+        metavar="RUN|STORE|FILE",
+        help="a run's folder or report, a store, or a history",
+    )
+    arguments.add_arguments(check)
+    check.set_defaults(run=partial(_within_limits, "check", _check))
+
+
+def add_export(commands: Any) -> None:
+    """Add `export` to the subparsers of `splitbrain`."""
+    export = commands.add_parser("export", help="write a history as Jepsen's EDN or elle-cli's JSON")
+    export.add_argument("path", type=Path, metavar="RUN|FILE", help="a run's folder, or a history")
+    export.add_argument(
+        "target",
+        type=Path,
+        metavar="HISTORY.edn|HISTORY.json",
+        help="the output file; its extension selects the format",
+    )
+    arguments.add_arguments(export)
+    export.set_defaults(run=partial(_within_limits, "export", _export))
+
+
+def _within_limits(
+    name: str, command: Callable[[argparse.Namespace], int], options: argparse.Namespace
+) -> int:
+    try:
+        with limits.adjusted(options.limit):
+            return command(options)
+    except limits.InvalidSetting as error:
+        return _usage_error(name, str(error))
+
+
+def _print(line: str) -> None:
+    sys.stdout.write(printable(line) + "\n")
+
+
+def _warn(line: str) -> None:
+    sys.stderr.write(printable(line) + "\n")
+
+
+def _usage_error(command: str, message: str) -> int:
+    _warn(f"splitbrain {command}: {message}")
+    return USAGE_ERROR
+
+
+# --- splitbrain check ----------------------------------------------------------------------------------
+
+
+def _check(options: argparse.Namespace) -> int:
+    from splitbrain.checkers import catalogue
+    from splitbrain.checkers.linearizability.models import UnknownModel
+    from splitbrain.harness import registry
+    from splitbrain.harness.report.embedded_run import NothingCarried
+    from splitbrain.harness.run.checking import weightiest
+    from splitbrain.harness.run.progress import kernels_told
+    from splitbrain.harness.store import EXIT_CODES, StoreError
+    from splitbrain.nemesis import NemesisError
+
+    if options.model is not None or options.initial is not None:
+        sys.path.insert(0, str(Path.cwd()))  # where a custom model is likely to be
+        try:
+            _checker(options)
+        except UnknownModel as error:
+            return _usage_error("check", f"{error}; or {', '.join(catalogue.NAMES)}")
+        except ValueError as error:
+            prefix = f"--model={options.model}: " if options.initial is None else ""
+            return _usage_error("check", f"{prefix}{error}")
+    outcomes: list[Outcome] = []
+    broken = False
+    for path in options.paths:
+        if not path.exists():
+            return _usage_error("check", f"{path}: there is no such file or folder")
+        histories = _histories(path)
+        if not histories:
+            broken = True
+            _warn(f"{path}: broken: no history.jsonl, history.edn or history.txt in it")
+        for history in histories:
+            try:
+                with kernels_told("splitbrain check:", sys.stderr):
+                    results = _judge(history, options)
+            except (
+                BrokenHistory,
+                limits.LimitExceeded,
+                MemoryError,
+                StoreError,
+                NothingCarried,
+                registry.UnknownName,
+                NemesisError,
+                OSError,
+            ) as error:
+                broken = True
+                _warn(f"{history}: broken: {str(error) or 'out of memory'}")
+                continue
+            outcomes.append(results.outcome)
+            headline, *details = _headline(results)
+            _print(f"{history}: {results.outcome}: {headline}")
+            for line in details:
+                _print(f"  {line}")
+    return BROKEN_INPUT if broken else EXIT_CODES[weightiest(outcomes)]
+
+
+def _headline(results: Results) -> list[str]:
+    """Return the summary, and for transactions the first anomaly. The checker is named only once."""
+    if len(results.verdicts) != 1 or results.problems:
+        return [results.summary]
+    [verdict] = results.verdicts
+    summary = verdict.summary if verdict.checker in verdict.summary.lower() else results.summary
+    return [summary, *(one.summary for one in verdict.evidence[:1] if verdict.checker == "transactions")]
+
+
+def _histories(path: Path) -> list[Path]:
+    """Return the run directories and files that an argument means."""
+    if not path.is_dir() or (path / "history.jsonl").exists():
+        return [path]
+    return files.runs_in(path)
+
+
+def _checker(options: argparse.Namespace, default: str = _DEFAULT_MODEL, *, ours: bool = False) -> Checker:
+    """Build the checker for `--model`. `ours`: splitbrain recorded the history, so its objects began empty.
+
+    Raises UnknownModel, ValueError.
+    """
+    from splitbrain.checkers._common.values import FOUND_OUT
+    from splitbrain.checkers.catalogue import checker_named, holding
+    from splitbrain.checkers.coarse_clocks import CoarseClocks
+    from splitbrain.checkers.linearizability.linearizable import Linearizable
+    from splitbrain.checkers.linearizability.models import model_named
+
+    name = options.model or default
+    initial = None if ours else FOUND_OUT
+    if options.initial is not None:
+        try:
+            initial = edn.value(options.initial)
+        except edn.EdnError as error:
+            raise ValueError(
+                f"--initial={options.initial[:80]}: neither EDN nor JSON: {error.why}"
+            ) from error
+    checker: Checker | None = checker_named(name, options.elle_command, initial)
+    if checker is None:
+        model = model_named(name)
+        if options.initial is not None:
+            try:
+                model.beginning(initial)
+            except ValueError as error:
+                raise ValueError(f"--initial={options.initial}: {name}: {error}") from error
+        checker = Linearizable(name, options.failed_cas, initial=initial)
+    elif options.initial is not None:
+        try:
+            holding(name, initial)
+        except ValueError as error:
+            raise ValueError(f"--initial={options.initial}: {error}") from error
+    return CoarseClocks(checker)
+
+
+def _functions(model: str) -> Collection[str]:
+    """Return the functions of a model of linearizability; other checkers declare none."""
+    from splitbrain.checkers.catalogue import NAMES
+    from splitbrain.checkers.linearizability.models import model_named
+
+    return () if model.partition(":")[0] in NAMES else model_named(model).functions
+
+
+def _default_model(history: History) -> str:
+    """Choose `kv` for gets with appends. The reader has renamed plain gets and puts for a register."""
+    functions = {history.fs[f] for f in set(history.operations.f.tolist())} if "get" in history.fs else set()
+    return "kv" if functions and functions <= set(_functions("kv")) else _DEFAULT_MODEL
+
+
+def _judge(path: Path, options: argparse.Namespace) -> Results:
+    """Check one run, history or report."""
+    from splitbrain.harness.report import embedded_run
+
+    if path.suffix.lower() not in (".html", ".htm"):
+        return _judge_stored(path, options)
+    with tempfile.TemporaryDirectory() as directory:
+        embedded_run.unpack(path, Path(directory))
+        return _judge_stored(Path(directory), options, stranger=True)
+
+
+def _judge_stored(path: Path, options: argparse.Namespace, *, stranger: bool = False) -> Results:
+    """Check one run or history. A run that was killed before its check gets its results written.
+
+    If `stranger` is set, nothing that the run names is imported.
+    """
+    from splitbrain.harness import index, store
+    from splitbrain.harness.assembly import checkers_of
+    from splitbrain.harness.execution.recheck import stored_test
+    from splitbrain.harness.run.checking import conclude, judge
+
+    ours = (path / "test.json").exists() and (path / "history.jsonl").exists()
+    uses_model = options.model is not None or options.initial is not None or not ours
+    functions = _functions(options.model or _DEFAULT_MODEL) if uses_model else ()
+    history = formats.read_with(path, arguments.read_options(options, functions), keep=True)
+    for warning in history.warnings:
+        _warn(warning)
+    if uses_model:
+        default = _default_model(history) if options.initial is None else _DEFAULT_MODEL
+        return judge(history, [_checker(options, default, ours=ours)], [])
+    test = stored_test(path, untrusted=stranger)
+    checkers, safety_only = checkers_of(test), test.nemesis.safety_only
+    try:
+        earlier = store.read_results(path)
+    except FileNotFoundError:
+        results = conclude(path, history, checkers, [], safety_only)
+        if index.exists(root := path.resolve().parents[1]):
+            index.refresh(root, sys.stderr)
+        return results
+    return judge(history, checkers, earlier.problems, safety_only)
+
+
+# --- splitbrain export ---------------------------------------------------------------------------------
+
+
+def _export(options: argparse.Namespace) -> int:
+    write = formats.WRITERS.get(options.target.suffix)
+    if write is None:
+        return _usage_error(
+            "export", f"{options.target}: the name must end in {' or '.join(formats.WRITERS)}"
+        )
+    try:
+        history = formats.read_with(options.path, arguments.read_options(options))
+    except FileNotFoundError as error:
+        return _usage_error("export", f"{error.filename}: there is no such file or folder")
+    except (BrokenHistory, limits.LimitExceeded, MemoryError, OSError) as error:
+        _warn(f"{options.path}: broken: {str(error) or 'out of memory'}")
+        return BROKEN_INPUT
+    if options.target.exists() and options.target.samefile(history.source):
+        return _usage_error("export", f"{options.target}: this is the input; choose another name")
+    try:
+        write(history, options.target)
+    except OSError as error:
+        return _usage_error("export", f"{options.target}: cannot be written: {error.strerror}")
+    except TypeError as error:  # EDN's maps may have keys that JSON's cannot
+        options.target.unlink()
+        return _usage_error("export", f"{options.target}: cannot be written as JSON, only as EDN: {error}")
+    for warning in history.warnings:
+        _warn(warning)
+    _print(f"{options.target}: {len(history)} events")
+    return 0

@@ -1,0 +1,200 @@
+"""`splitbrain night`: a plan done in one go, or what is left of an interrupted one.
+
+Exit codes are those of `splitbrain check`, of the weightiest outcome; 130 after Ctrl-C. docs/nightly.md lists
+them.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import signal
+import sys
+import zlib
+from pathlib import Path
+from types import FrameType
+from typing import TYPE_CHECKING, Any
+
+from splitbrain.harness.options import Options, WrongOption, add_options, value
+from splitbrain.harness.options.numbers import count
+
+if TYPE_CHECKING:
+    from splitbrain.harness.night.scheduler import Conductor
+    from splitbrain.harness.store.night import EntryRecord, Keeper, NightRecord
+
+USAGE_ERROR = 64
+INTERRUPTED = 130
+"""As a shell says of what SIGINT has ended."""
+
+
+def add(commands: Any) -> None:
+    """Add the command to the parser's."""
+    night = commands.add_parser(
+        "night",
+        help="run a plan in parallel within a time budget, and follow up on failures",
+        epilog="Any run option applies to all runs and overrides the plan.",
+    )
+    night.add_argument(
+        "plan",
+        nargs="?",
+        type=Path,
+        metavar="PLAN",
+        help="a TOML file (default: every workload under every nemesis)",
+    )
+    night.add_argument(
+        "--on", metavar="ADDRESS", help="run on the workers of a Dask cluster: tcp://scheduler:8786"
+    )
+    night.add_argument("--jobs", type=count, metavar="N", help="runs at a time (default: one per core)")
+    night.add_argument("--resume", action="store_true", help="resume the last night, if it was interrupted")
+    night.add_argument(
+        "--list", action="store_true", help="list the planned runs in order, without running them"
+    )
+    add_options(night.add_argument, "night")
+    night.set_defaults(run=_night)
+
+
+def _night(options: argparse.Namespace) -> int:
+    from splitbrain.harness.night.dask import Cluster
+    from splitbrain.harness.night.plan import PlanError
+    from splitbrain.harness.night.process import Machines, ThisMachine
+    from splitbrain.harness.night.scheduler import Conductor
+    from splitbrain.harness.registry import UnknownName
+    from splitbrain.harness.store import StoreError
+    from splitbrain.harness.store import night as record
+    from splitbrain.harness.workers.dask import NoCluster
+
+    root = Path(value(options, "store"))
+    try:
+        if options.list:
+            for entry in planned(options, options.plan).entries:
+                _say(" ".join(filter(None, [_name(entry), _why(entry)])))
+            return 0
+        if options.on is not None and options.jobs is not None:
+            raise PlanError("--jobs: a cluster does as many runs at a time as its workers have threads")
+        machines: Machines = ThisMachine(options.jobs) if options.on is None else Cluster(options.on)
+        if options.resume:
+            keeper = _resumed(root, options)
+        else:
+            keeper = record.create(root, planned(options, options.plan))
+        try:
+            conductor = Conductor(keeper, root, machines)
+        except BaseException:
+            keeper.close()
+            raise
+    except (PlanError, StoreError, NoCluster, WrongOption, UnknownName) as error:
+        return _complain(f"splitbrain night: {error}", USAGE_ERROR)
+    signal.signal(signal.SIGTERM, _terminated)
+    try:
+        return _do(conductor, keeper)
+    finally:
+        keeper.close()
+
+
+def _terminated(number: int, frame: FrameType | None) -> None:
+    """A CI system ends the job: what there is by then is to be kept. (Some send the signal to a process and
+    once more to its group; it must not pass for a second Ctrl-C.)"""
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    raise KeyboardInterrupt
+
+
+def planned(options: Options, path: Path | None) -> NightRecord:
+    """The record of a night that has not begun. Raises PlanError."""
+    from splitbrain.harness import store
+    from splitbrain.harness.night import order, plan
+    from splitbrain.harness.store import night as record
+
+    seed = value(options, "seed")
+    if seed is None:
+        seed = zlib.crc32(os.urandom(4))
+    made = plan.read(path, plan.given(options), seed)
+    budget = value(options, "budget")
+    earlier = record.earlier(Path(value(options, "store")))
+    return record.NightRecord(
+        started=store.now(),
+        plan=made.record,
+        budget_seconds=made.budget_seconds if budget is None else plan.duration(budget),
+        versions=store.versions(),
+        entries=order.arrange(made.entries, earlier),
+    )
+
+
+def _resumed(root: Path, options: argparse.Namespace) -> Keeper:
+    """The last night of the store, to be gone on with. Raises PlanError, StoreError."""
+    from splitbrain.harness.night import plan
+    from splitbrain.harness.store import night as record
+
+    given = plan.given(options)
+    if options.plan is not None or given:
+        raise plan.PlanError(
+            f"--resume: the night has a plan already, so leave out {options.plan or given[0]}"
+        )
+    folders = record.nights(root)
+    if not folders:
+        raise plan.PlanError(f"--resume: there is no night in {root}")
+    keeper = record.Keeper(folders[0])
+    night = keeper.record
+    if night.finished is not None:
+        keeper.close()
+        raise plan.PlanError(f"--resume: the last night in {root} was finished at {night.finished}")
+    budget = value(options, "budget")
+    if budget is not None:
+        night.budget_seconds = night.spent_seconds + plan.duration(budget)
+    return keeper
+
+
+def _do(conductor: Conductor, keeper: Keeper) -> int:
+    from splitbrain.harness.run.checking import weightiest
+    from splitbrain.harness.store import EXIT_CODES, StoreError
+
+    entries = conductor.record.entries
+    _say(f"{len(entries)} runs planned, {conductor.left() / 60:.0f} min: {keeper.folder}")
+    again = "continue it with splitbrain night --resume"
+    try:
+        for entry in conductor.finished():
+            _say(line(entry))
+    except KeyboardInterrupt:
+        return _complain(f"stopped by Ctrl-C: {again}", INTERRUPTED)
+    except StoreError as error:
+        return _complain(f"splitbrain night: {error}; {again}", EXIT_CODES["setup failed"])
+    if all(outcome == "setup failed" for entry in entries for outcome in entry.outcomes):
+        _say("Nothing was tested: every run was skipped, interrupted or could not be set up.")
+    outcomes = [outcome for entry in entries for outcome in entry.failures]
+    if not any(entry.outcomes for entry in entries) or any(entry.state == "interrupted" for entry in entries):
+        outcomes.append("unknown")
+    return EXIT_CODES[weightiest(["valid", *outcomes])]
+
+
+def line(entry: EntryRecord) -> str:
+    """What has become of an entry."""
+    from splitbrain.harness.store import KEPT
+
+    if entry.state != "done" or entry.outcome is None:
+        return f"{entry.state}: {_name(entry)}: {entry.reason}"
+    if entry.outcome in KEPT:
+        return f"{entry.outcome}: {_name(entry)}"
+    if entry.known is not None and not entry.failures:
+        return f"{entry.outcome}, as is known: {_name(entry)}: {entry.known.sentence}"
+    failed, done = sum(outcome not in KEPT for outcome in entry.outcomes), len(entry.outcomes)
+    often = f" in {failed} of {done} runs" if done > 1 else ""
+    return f"{entry.outcome}{often}: {_name(entry)}: {entry.summary}"
+
+
+def _name(entry: EntryRecord) -> str:
+    parts = [entry.system, entry.world, entry.workload, entry.nemesis, *entry.shown, f"--seed={entry.seed}"]
+    return " ".join(parts)
+
+
+def _why(entry: EntryRecord) -> str:
+    if entry.state == "skipped":
+        return f"(skipped: {entry.reason})"
+    return f"({entry.because})" if entry.because else ""
+
+
+def _say(text: str) -> None:
+    sys.stdout.write(text + "\n")
+    sys.stdout.flush()
+
+
+def _complain(text: str, code: int) -> int:
+    sys.stderr.write(text + "\n")
+    return code

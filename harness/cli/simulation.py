@@ -1,0 +1,306 @@
+"""`splitbrain sweep`, `replay` and `shrink`.
+
+Exit codes are those of `splitbrain check`; of a sweep, that of the weightiest outcome; 130 after Ctrl-C, but
+for a sweep that had found a failure by then.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import shlex
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from splitbrain.harness.options import SIMULATED_WORLD, WrongOption, add_options, changed, validate, value
+from splitbrain.harness.options.numbers import count
+from splitbrain.harness.terminal import printable
+
+if TYPE_CHECKING:
+    from splitbrain.harness.simulation.scenario import Scenario
+    from splitbrain.harness.simulation.sweep import Plan
+
+USAGE_ERROR = 64
+BROKEN_INPUT = 65
+INTERRUPTED = 130
+"""As a shell says of what SIGINT has ended."""
+
+
+def add(commands: Any) -> None:
+    """Add the three commands to the parser's."""
+    sweep = commands.add_parser("sweep", help="run many seeds in the simulator, and keep every failure")
+    sweep.add_argument(
+        "--seeds",
+        required=True,
+        metavar="A:B",
+        help="the seeds from A up to B, excluding B; or a single seed",
+    )
+    sweep.add_argument("--jobs", type=count, help="processes (default: one per core)")
+    sweep.add_argument(
+        "--on", metavar="ADDRESS", help="run on the workers of a Dask cluster: tcp://scheduler:8786"
+    )
+    sweep.add_argument(
+        "--failures",
+        type=Path,
+        default=Path("failures"),
+        metavar="DIR",
+        help="the folder for the scenarios of failures",
+    )
+    add_options(sweep.add_argument, "sweep")
+    sweep.set_defaults(run=_sweep, splitbrain_world=SIMULATED_WORLD)
+
+    replay = commands.add_parser("replay", help="run a scenario, and make its report")
+    replay.add_argument("scenario", type=Path, metavar="SCENARIO", help="a scenario's JSON file")
+    replay.add_argument("--world", help="sim, or a real world such as netns (default: where it was recorded)")
+    replay.add_argument("--store", type=Path, default=Path("store"), metavar="DIR")
+    replay.set_defaults(run=_replay)
+
+    shrink = commands.add_parser("shrink", help="shrink a failing scenario, and print it as a test")
+    shrink.add_argument("scenario", metavar="SCENARIO|SEED", help="a scenario's JSON file, or a seed")
+    shrink.add_argument(
+        "--runs",
+        type=count,
+        metavar="N",
+        help="the most runs to try (default: 1500; 80 with real processes)",
+    )
+    shrink.add_argument("--out", type=Path, metavar="FILE", help="the file for the shrunk scenario")
+    of_seed = shrink.add_argument_group("options of the run, only with a SEED")
+    add_options(of_seed.add_argument, "shrink", store=_StoreAndNote)
+    shrink.set_defaults(run=_shrink, splitbrain_world=SIMULATED_WORLD, given=())
+
+
+class _StoreAndNote(argparse.Action):
+    """Stores an option's value, and adds the option to `given` even if the value is its default."""
+
+    def __call__(
+        self,
+        parser: argparse.ArgumentParser,
+        namespace: argparse.Namespace,
+        values: Any,
+        option_string: str | None = None,
+    ) -> None:
+        setattr(namespace, self.dest, values)
+        namespace.given = (*namespace.given, f"{option_string}={values}")
+
+
+def _plan(options: argparse.Namespace) -> Plan:
+    """Return the plan of the workloads that the system promises.
+
+    Raises WrongOption, UnknownName, NemesisError.
+    """
+    import msgspec
+
+    from splitbrain import workloads
+    from splitbrain.harness.assembly import test_of, unpromised
+    from splitbrain.harness.simulation.sweep import Plan
+
+    validate.check(options)
+    if (unused := validate.unused_interval(options)) is not None:
+        raise WrongOption(unused)
+    plan = Plan.from_options(options, workloads.named(value(options, "workload")))
+    refusals = {name: why for name in plan.workloads if (why := unpromised(test_of(plan.record(name, 0))))}
+    promised = tuple(name for name in plan.workloads if name not in refusals)
+    for name, why in refusals.items():
+        if value(options, "workload") != "all" or not promised:
+            raise WrongOption(f"--workload={name}: {why}")
+    if refusals:
+        _say(f"skipped, since {plan.system} does not promise them here: {', '.join(refusals)}")
+    return msgspec.structs.replace(plan, workloads=promised)
+
+
+def _say(line: str) -> None:
+    sys.stdout.write(printable(line) + "\n")
+
+
+def _say_lines(text: str) -> None:
+    for line in text.split("\n"):
+        _say(line)
+
+
+def _complain(line: str, code: int) -> int:
+    sys.stderr.write(printable(line) + "\n")
+    return code
+
+
+def _plainly(error: Exception) -> str:
+    """Of a file that cannot be read, which and why; without numbers."""
+    if isinstance(error, OSError) and error.filename is not None:
+        return f"{error.filename}: {error.strerror}"
+    return str(error)
+
+
+# --- splitbrain sweep ---------------------------------------------------------------------------------------
+
+
+def _sweep(options: argparse.Namespace) -> int:
+    from rich.console import Console
+    from rich.live import Live
+
+    from splitbrain.harness.registry import UnknownName
+    from splitbrain.harness.run.checking import weightiest
+    from splitbrain.harness.simulation.sweep import Seed, Tally, parse_seeds, sweep
+    from splitbrain.harness.store import EXIT_CODES
+    from splitbrain.harness.workers.dask import NoCluster
+    from splitbrain.nemesis import NemesisError
+
+    try:
+        seeds, plan = parse_seeds(options.seeds), _plan(options)
+    except (ValueError, WrongOption, UnknownName, NemesisError) as error:
+        return _complain(f"splitbrain sweep: {error}", USAGE_ERROR)
+    if options.on is not None and options.jobs is not None:
+        return _complain(
+            "splitbrain sweep: --jobs: a cluster has as many as its workers have threads", USAGE_ERROR
+        )
+    if options.failures.exists() and not options.failures.is_dir():
+        return _complain(f"splitbrain sweep: --failures={options.failures}: is no folder", USAGE_ERROR)
+    console = Console(highlight=False, markup=False, emoji=False)
+    told = 0.0
+    tally, interrupted = Tally(), False
+    with Live("", console=console, transient=True, refresh_per_second=4) as live:
+
+        def on_seed(seed: Seed, tally: Tally) -> None:
+            nonlocal told
+            if seed.failure is not None:
+                found = f"{seed.workload}, seed {seed.seed}: {seed.failure}: {seed.summary}"
+                console.print(printable(found), soft_wrap=True)
+            live.update(tally.line())
+            if not console.is_terminal and time.monotonic() - told > 10:
+                told = time.monotonic()
+                console.print(tally.line())
+
+        try:
+            sweep(
+                plan,
+                seeds,
+                jobs=options.jobs,
+                on=options.on,
+                failures=options.failures,
+                on_seed=on_seed,
+                tally=tally,
+            )
+        except NoCluster as error:
+            return _complain(f"splitbrain sweep: {error}", USAGE_ERROR)
+        except KeyboardInterrupt:
+            interrupted = True
+    for line in tally.lines():
+        _say(line)
+    if tally.kept:
+        _say(f"their scenarios are in {options.failures}: splitbrain shrink makes them small")
+    if interrupted:
+        _say("stopped by Ctrl-C before all seeds were run")
+        if not tally.failures:
+            return INTERRUPTED
+    return EXIT_CODES[weightiest(tally.outcomes)]
+
+
+# --- splitbrain replay --------------------------------------------------------------------------------------
+
+
+def _replay(options: argparse.Namespace) -> int:
+    from splitbrain.harness import registry
+    from splitbrain.harness.run.recorder import Unwritable
+    from splitbrain.harness.simulation import words
+    from splitbrain.harness.simulation.replay import replay
+    from splitbrain.harness.simulation.scenario import BrokenScenario, read
+    from splitbrain.harness.store import EXIT_CODES, StoreError
+    from splitbrain.nemesis import NemesisError
+
+    try:
+        scenario = read(options.scenario)
+        world = options.world or scenario.world
+        scenario.test(world)  # so that what cannot be run is told before anything else
+        _say_lines(words.script(scenario))
+        directory, results, notes = replay(scenario, world, options.store)
+    except BrokenScenario as error:
+        return _complain(f"splitbrain replay: {error}", BROKEN_INPUT)
+    except (registry.UnknownName, NemesisError, StoreError, Unwritable, OSError) as error:
+        return _complain(f"splitbrain replay: {_plainly(error)}", USAGE_ERROR)
+    except asyncio.CancelledError:  # before the first operation, or by a second Ctrl-C
+        return _complain("splitbrain replay: stopped by Ctrl-C", INTERRUPTED)
+    for note in notes:
+        _say(f"note: {note}")
+    _say(f"{results.outcome}: {results.summary}")
+    _say(f"report: {directory / 'report.html'}")
+    return EXIT_CODES[results.outcome]
+
+
+# --- splitbrain shrink --------------------------------------------------------------------------------------
+
+
+def _shrink(options: argparse.Namespace) -> int:
+    from splitbrain.harness.registry import UnknownName
+    from splitbrain.harness.simulation import words
+    from splitbrain.harness.simulation.names import file_stem
+    from splitbrain.harness.simulation.scenario import BrokenScenario, read, simulate, simulate_seed, write
+    from splitbrain.harness.simulation.shrink import NotFailing, shrink
+    from splitbrain.nemesis import NemesisError
+
+    small: Scenario | None = None
+
+    def on_progress(scenario: Scenario, runs: int) -> None:
+        nonlocal small
+        small = scenario
+        with suppress(OSError):  # told at the end
+            write(scenario, out)  # any signal may end the search
+        sys.stderr.write(f"\r{runs:5} runs: {scenario.size()}".ljust(79))
+        sys.stderr.flush()
+
+    def on_exhausted(runs: int) -> None:
+        sys.stderr.write(
+            f"\nstopped after {runs} runs (--runs); to go on: splitbrain shrink {printable(str(out))}"
+        )
+
+    path, record, interrupted = Path(options.scenario), None, False
+    try:
+        if options.scenario.isdecimal():
+            plan = _plan(options)
+            if len(plan.workloads) != 1:
+                return _complain("splitbrain shrink: a seed needs one --workload", USAGE_ERROR)
+            record = plan.record(plan.workloads[0], int(options.scenario))
+            path = Path(f"{file_stem(plan.workloads[0])}-{options.scenario}.json")
+        elif given := [*options.given, *changed(options, "shrink")]:
+            raise WrongOption(f"{given[0]}: it applies only to a seed; to change a scenario, edit {path}")
+        else:
+            scenario = read(path)
+    except BrokenScenario as error:
+        return _complain(f"splitbrain shrink: {error}", BROKEN_INPUT)
+    except (WrongOption, UnknownName, NemesisError, ValueError, OSError) as error:
+        return _complain(f"splitbrain shrink: {_plainly(error)}", USAGE_ERROR)
+    out = options.out or path.with_suffix(".small.json")
+    if not out.parent.is_dir():  # told before it takes minutes
+        return _complain(f"splitbrain shrink: {out}: there is no folder {out.parent}", USAGE_ERROR)
+    try:
+        if record is not None:
+            scenario = simulate_seed(record).scenario
+        if scenario.world != "sim":
+            sys.stderr.write(f"shrinking {scenario.size()} on real processes; Ctrl-C keeps the best so far\n")
+        small = shrink(scenario, runs_max=options.runs, on_progress=on_progress, on_exhausted=on_exhausted)
+    except (NotFailing, UnknownName, NemesisError) as error:
+        return _complain(f"splitbrain shrink: {error}", USAGE_ERROR)
+    except KeyboardInterrupt:
+        if small is None:
+            return _complain("splitbrain shrink: stopped by Ctrl-C before anything was found", INTERRUPTED)
+        interrupted = True
+    sys.stderr.write("\n")
+    if scenario.failure not in (None, small.failure):
+        _say(
+            f"note: the recorded failure did not return ({scenario.failure}); shrunk instead: {small.failure}"
+        )
+    try:
+        write(small, out)
+        kept = f"scenario: {out}"
+    except OSError as error:  # what was found must not be lost: it is in the test, too
+        kept = f"the scenario could not be written: {error}"
+    if small.world == "sim":
+        _say_lines(f"{words.script(small, None if interrupted else simulate(small))}\n\n{words.test(small)}")
+    else:
+        _say_lines(words.script(small))
+    _say(kept)
+    _say(f"for its report: {shlex.join(['splitbrain', 'replay', str(out)])}")
+    if interrupted:
+        _say("stopped by Ctrl-C: the scenario may shrink further")
+        return INTERRUPTED
+    return 0

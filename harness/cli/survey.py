@@ -1,0 +1,251 @@
+"""`splitbrain survey`: reproduces the known results of real systems, and writes a table of them.
+
+Each adapter lists its system's weaknesses and promises (`harness.systems.known`). A weakness is confirmed by
+the first run that shows it. A promise must hold in every run. Results accumulate in the store's survey.json,
+so a survey of some rows keeps the others.
+
+Exit codes: 0 if every row is confirmed, 1 if a row differs, 2 if a row could not be run, 64 on wrong usage,
+130 after Ctrl-C.
+"""
+
+from __future__ import annotations
+
+import argparse
+import shlex
+import statistics
+import sys
+from collections.abc import Iterator, Sequence
+from itertools import dropwhile
+from os.path import relpath
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from splitbrain.harness import command_line, registry
+from splitbrain.harness.options.numbers import count
+from splitbrain.harness.systems.known import Known
+
+if TYPE_CHECKING:
+    from splitbrain.harness.store import Results
+
+RUNS = 3
+FILE, TABLE = "survey.json", "survey.md"
+"""In the store."""
+_MARK = "| system |"
+"""How the table begins."""
+_DIFFERS, _UNTRIED, _USAGE_ERROR, _INTERRUPTED = 1, 2, 64, 130
+
+
+class Run(msgspec.Struct, kw_only=True):
+    """One run of a row. The first has seed 1, the second seed 2, and so on."""
+
+    folder: str
+    """Relative to the store."""
+    version: str
+    outcome: str
+    matches: bool
+    """Whether it shows the known result."""
+    findings: list[str]
+    """Its report in short."""
+
+
+class Row(msgspec.Struct, kw_only=True):
+    """A known result, and the runs that tried to reproduce it."""
+
+    system: str
+    known: Known
+    runs: list[Run] = []
+    missing: str = ""
+    """Why there was no run."""
+
+    @property
+    def contradicted(self) -> bool:
+        """Whether a run did not confirm a promise, or accused a system that is known to keep its promises."""
+        if self.known.expected == "valid":
+            return not all(run.matches for run in self.runs)
+        return self.known.expected == "allowed" and any(run.outcome == "invalid" for run in self.runs)
+
+    @property
+    def confirmed(self) -> bool:
+        return any(run.matches for run in self.runs) and not self.contradicted
+
+    @property
+    def command(self) -> str:
+        return f"splitbrain test --system={self.system} {self.known.run}"
+
+
+def add(commands: Any) -> None:
+    """Add the command to the parser's."""
+    survey = commands.add_parser("survey", help="reproduce the known results of real systems, as a table")
+    survey.add_argument("systems", nargs="*", metavar="SYSTEM", help="only these (default: all)")
+    survey.add_argument("-k", default="", metavar="TEXT", help="only rows with TEXT in sentence or options")
+    survey.add_argument("--list", action="store_true", help="print the rows, and run nothing")
+    survey.add_argument("--short", action="store_true", help="only a few quick rows")
+    survey.add_argument(
+        "--runs", type=count, default=RUNS, help=f"the most runs for each row (default: {RUNS})"
+    )
+    survey.add_argument("--store", type=Path, default=Path("store"), help="folder of the results")
+    survey.add_argument(
+        "--table", type=Path, metavar="FILE.md", help=f"where the table goes (default: {TABLE} in the store)"
+    )
+    survey.set_defaults(run=_survey)
+
+
+def _survey(options: argparse.Namespace) -> int:
+    try:
+        rows = [
+            Row(system=name, known=known)
+            for name, known in registry.known(options.systems)
+            if (known.short or not options.short) and options.k in f"{known.sentence} {known.run}"
+        ]
+        _stored(options.store)
+    except registry.UnknownName as error:
+        return _refuse(str(error))
+    except msgspec.DecodeError as error:
+        return _refuse(f"{options.store / FILE}: {error}; delete it, or choose another --store")
+    if not rows:
+        return _refuse("no row is selected; `splitbrain survey --list` prints all rows")
+    if options.list:
+        for row in rows:
+            sys.stdout.write(f"{row.system}: {row.known.sentence}\n    {row.command}: {row.known.expected}\n")
+        return 0
+    try:
+        for row in rows:
+            _try(row, options.runs, options.store)
+            write(row, options.store, options.table or options.store / TABLE)
+            sys.stdout.write(f"{row.system}: {row.known.sentence}: {_found(row)}\n")
+    except KeyboardInterrupt:
+        return _INTERRUPTED
+    if any(row.runs and not row.confirmed for row in rows):
+        return _DIFFERS
+    return 0 if all(row.runs for row in rows) else _UNTRIED
+
+
+def _refuse(reason: str) -> int:
+    sys.stderr.write(f"splitbrain survey: {reason}\n")
+    return _USAGE_ERROR
+
+
+def _try(row: Row, runs: int, root: Path) -> None:
+    """Add runs to the row until it is decided. Raises KeyboardInterrupt."""
+    from splitbrain.harness import assembly
+    from splitbrain.harness.execution import Missing, execute
+
+    for seed in range(1, runs + 1):
+        words = [f"--system={row.system}", *shlex.split(row.known.run), f"--seed={seed}", f"--store={root}"]
+        options = command_line.parsed([*words, f"--world={command_line.REAL_WORLD}"])
+        workload, nemesis = command_line.value(options, "workload"), command_line.value(options, "nemesis")
+        try:
+            command_line.check(options)
+            record = command_line.record(options, workload, nemesis)
+            directory, results = execute(
+                record, assembly.test_of(record), command_line.world(options), root, sys.stdout
+            )
+        except (Missing, command_line.WrongOption) as missing:
+            row.missing = str(missing)
+            return
+        if any(problem.kind == "interrupted" for problem in results.problems):
+            raise KeyboardInterrupt
+        row.runs.append(_run(row, directory, results))
+        if row.known.expected != "valid" and row.runs[-1].matches:
+            return
+
+
+def _run(row: Row, directory: Path, results: Results) -> Run:
+    from splitbrain.harness.store import read_test
+
+    return Run(
+        folder="/".join(directory.parts[-2:]),
+        version=read_test(directory).versions.get(row.system, "").partition(" ")[0],
+        outcome=results.outcome,
+        matches=row.known.matches(results),
+        findings=list(_findings(results)),
+    )
+
+
+def _findings(results: Results) -> Iterator[str]:
+    yield from (problem.message for problem in results.problems)
+    for verdict in results.verdicts:
+        if verdict.valid == "valid" and verdict.checker in ("stats", "performance", "availability"):
+            continue
+        yield f"{verdict.checker}: {verdict.summary}"
+        if verdict.evidence and verdict.evidence[0].summary not in verdict.summary:
+            yield verdict.evidence[0].summary
+        if (views := verdict.details.get("views with a failure")) is not None:
+            yield f"{views} of {verdict.details['samples']} views show a member as failed."
+        if seconds := verdict.details.get("detections seconds"):
+            yield (
+                f"{len(seconds)} detections took {min(seconds):.1f} to {max(seconds):.1f} s, "
+                f"median {statistics.median(seconds):.1f} s."
+            )
+
+
+# --- The table ---------------------------------------------------------------------------------------------
+
+
+def write(new: Row, root: Path, table: Path) -> None:
+    """Add the row to the store's, and replace the table in its page.
+
+    A table in the store links to the runs' reports. A table elsewhere is published without the store, so it
+    links to short reports, which are written beside it.
+    """
+    stored = {(row.system, row.known.run): row for row in _stored(root)}
+    if new.runs or (new.system, new.known.run) not in stored:
+        stored[new.system, new.known.run] = new
+    rows = [stored[name, known.run] for name, known in registry.known(()) if (name, known.run) in stored]
+    root.mkdir(parents=True, exist_ok=True)
+    table.parent.mkdir(parents=True, exist_ok=True)
+    (root / FILE).write_bytes(msgspec.json.format(msgspec.json.encode(rows)) + b"\n")
+    if table.resolve().is_relative_to(root.resolve()):
+        links = [_links(row, relpath(root, table.parent)) for row in rows]
+    else:
+        reports = table.with_stem(f"{table.stem}-reports")
+        reports.write_text("\n".join(_reports(rows, table)) + "\n")
+        links = [f"[report]({reports.name}#{number}-{row.system})" for number, row in enumerate(rows, 1)]
+    before, mark, rest = table.read_text().partition(_MARK) if table.exists() else ("", "", "")
+    after = "".join(dropwhile(lambda line: line.startswith("|"), (mark + rest).splitlines(keepends=True)))
+    table.write_text(before + "\n".join(_table(rows, links)) + "\n" + after)
+
+
+def _stored(root: Path) -> list[Row]:
+    return msgspec.json.decode((root / FILE).read_bytes(), type=list[Row]) if (root / FILE).exists() else []
+
+
+def _links(row: Row, root: str) -> str:
+    return " ".join(f"[{seed}]({root}/{run.folder}/report.html)" for seed, run in enumerate(row.runs, 1))
+
+
+def _table(rows: Sequence[Row], links: Sequence[str]) -> Iterator[str]:
+    yield f"{_MARK} known result | options | expected | found, run by run | report |"
+    yield "|---|---|---|---|---|---|"
+    for row, link in zip(rows, links, strict=True):
+        known = row.known
+        source = f"[source]({known.source})" if "://" in known.source else known.source
+        system = " ".join([row.system, *sorted({run.version for run in row.runs if run.version})])
+        cells = [system, f"{known.sentence} ({source})", f"`{known.run}`", known.expected, _found(row), link]
+        yield f"| {' | '.join(cell.replace('|', '/') for cell in cells)} |"
+
+
+def _found(row: Row) -> str:
+    if not row.runs:
+        return f"not run: {row.missing}"
+    outcomes = ", ".join(
+        f"{run.outcome} (another anomaly)"
+        if run.outcome == row.known.expected and not run.matches
+        else run.outcome
+        for run in row.runs
+    )
+    return outcomes if row.confirmed else f"**{outcomes}; expected {row.known.expected}**"
+
+
+def _reports(rows: Sequence[Row], table: Path) -> Iterator[str]:
+    yield "# Reports of the survey\n"
+    yield f"`splitbrain survey` writes this page: the verdicts of each run in [the table]({table.name})."
+    for number, row in enumerate(rows, 1):
+        yield f"\n## {number}. {row.system}\n\n{row.known.sentence}.\n\n    {row.command}\n"
+        if not row.runs:
+            yield _found(row)
+        for seed, run in enumerate(row.runs, 1):
+            yield f"- `--seed={seed}`: **{run.outcome}**"
+            yield from (f"  - {' '.join(finding.split())}" for finding in run.findings)

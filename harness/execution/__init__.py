@@ -1,0 +1,137 @@
+"""One run as a whole, from its record to its report: driven, judged, and written down."""
+
+from __future__ import annotations
+
+import asyncio
+import shlex
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import TextIO
+
+import msgspec
+
+from splitbrain.harness import index, store
+from splitbrain.harness.assembly import checkers_of, described, write_sources
+from splitbrain.harness.execution.inspection import keep
+from splitbrain.harness.execution.warmup import Ahead
+from splitbrain.harness.history import History
+from splitbrain.harness.run.checking import conclude
+from splitbrain.harness.run.loop import Problem, run_in
+from splitbrain.harness.run.progress import Phases, Progress, kernels_told
+from splitbrain.harness.run.recorder import Unwritable
+from splitbrain.harness.store import Results, TestRecord
+from splitbrain.harness.test import Test
+from splitbrain.harness.test import followers as followers_of
+from splitbrain.harness.worlds import Cluster, Configurable, SetupError, World
+
+
+class Missing(Exception):
+    """The machine lacks what the world or the system needs: the message says what, and how to get it."""
+
+
+def lacking(test: Test, world: World) -> str | None:
+    """What this machine lacks for the run, and how to get it; None if it has everything."""
+    missing = world.missing()
+    if missing is None and not world.foreign:  # what a foreign node lacks shows when it is started
+        missing = test.system.missing(test.options)
+    return missing
+
+
+def execute(
+    record: TestRecord,
+    test: Test,
+    world: World,
+    root: Path,
+    terminal: TextIO,
+    *,
+    soon: Sequence[str] = (),
+    stop_on_violation: bool = False,
+    began: Callable[[Path], None] = lambda directory: None,
+) -> tuple[Path, Results]:
+    """Do the run that the record describes, show its progress, and return its folder and what came out.
+
+    `soon`: the workloads of the runs that may follow; what judges them is compiled meanwhile.
+    `began`: called with the folder, before the first operation.
+
+    Raises Missing; StoreError or Unwritable if there is no room for a single event; KeyboardInterrupt if
+    Ctrl-C came before the first operation, or twice.
+    """
+    if (missing := lacking(test, world)) is not None:
+        raise Missing(missing)
+    try:
+        record = msgspec.structs.replace(record, shaped_by=test.shaped_by(world))
+    except SetupError as error:
+        raise Missing(str(error)) from error
+    directory = store.create(root, record.name).resolve()
+    with store.at_work(directory):
+        began(directory)
+        record = described(record, test, world)
+        store.write_test(directory, record)
+        write_sources(directory, test)
+        with closing(Ahead([record.workload, *soon])):
+            problems, phases = _drive(test, world, directory, terminal, stop_on_violation)
+        with kernels_told(record.name, terminal):
+            history = History.read(directory / "history.jsonl", keep=True)
+            results = conclude(directory, history, checkers_of(test), problems, test.nemesis.safety_only)
+        # Other worlds need more than a scenario has: hosts, an image.
+        if record.world == "sim" or (record.world == "netns" and results.outcome in ("invalid", "allowed")):
+            try:
+                _spell_out(record, test, world, directory, history, phases, results)
+            except OSError:
+                pass  # the store is full, which the results say already
+    index.refresh(directory.parents[1], terminal)
+    return directory, results
+
+
+def _drive(
+    test: Test, world: World, directory: Path, terminal: TextIO, stop_on_violation: bool
+) -> tuple[Sequence[Problem], Phases]:
+    """The run itself."""
+    progress = Progress(test.name, test.nemesis.marks, terminal)
+    if isinstance(world, Configurable):
+        world.tell = progress.say
+    phases = Phases(progress)
+    followers = followers_of(test) if stop_on_violation else ()
+
+    async def inspect(broken: str, cluster: Cluster) -> None:
+        if stop_on_violation:
+            await keep(broken, cluster, progress.say, terminal=0)
+
+    try:
+        with progress.shown():
+            problems = run_in(test, world, directory, phases, followers=followers, inspect=inspect)
+            return problems, phases
+    except Unwritable as error:
+        if not (directory / "history.jsonl").exists():
+            raise
+        # What was recorded is judged, as after any other end.
+        advice = "free some space, or choose another folder with --store=DIR"
+        return [Problem("store", f"The run was cut short: {error}; {advice}")], phases
+    except asyncio.CancelledError:
+        history = directory / "history.jsonl"
+        if history.exists() and history.stat().st_size:
+            judged = shlex.join(["splitbrain", "check", str(directory)])
+            progress.say(f"The run ended without a verdict. To judge its history so far, run: {judged}")
+        raise KeyboardInterrupt from None
+    finally:
+        for follower in followers:
+            if follower.gave_up is not None:
+                progress.say(f"{follower.name} was not followed throughout: {follower.gave_up}")
+
+
+def _spell_out(
+    record: TestRecord,
+    test: Test,
+    world: World,
+    directory: Path,
+    history: History,
+    phases: Phases,
+    results: Results,
+) -> None:
+    """Write the run as a scenario, which can be replayed and shrunk."""
+    from splitbrain.harness.simulation import scenario
+
+    shown = scenario.shown_by(results, test.nemesis.safety_only)
+    spelt = scenario.spell_out(record, test, history, phases, world, shown)
+    (directory / "scenario.json").write_bytes(scenario.encode(spelt))

@@ -1,0 +1,59 @@
+"""Rebuilds the test of a stored run, so that checking the run again gives its own verdict.
+
+The run is judged by what `test.json` recorded, and not by today's adapter and nemesis: they may have changed,
+be absent, or depend on a setting that the record hides as a secret.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+
+from splitbrain.harness import assembly, registry, store
+from splitbrain.harness.run.checking import weigh
+from splitbrain.harness.store import Results, TestRecord
+from splitbrain.harness.test import Test
+
+
+def stored_test(directory: Path, *, untrusted: bool = False) -> Test:
+    """Return the test by which the run in `directory` was judged. It can be judged, but not run.
+
+    If `untrusted`, no code that the record names is imported.
+
+    Raises StoreError, `registry.UnknownName` or `nemesis.NemesisError`.
+    """
+    record = store.read_test(directory)
+    if record.judging is None:
+        try:
+            results = store.read_results(directory)
+        except FileNotFoundError:
+            results = None
+        record = _migrate(record, results, untrusted)
+    return assembly.test_to_judge(record, untrusted=untrusted)
+
+
+def _migrate(record: TestRecord, results: Results | None, untrusted: bool) -> TestRecord:
+    """Complete a record of format 1 from its rebuilt test and, if the run was judged, from its verdicts."""
+    try:
+        test = assembly.test_of(record, told=untrusted)
+    except registry.UnknownName:
+        if record.said is None:
+            raise
+        test = assembly.test_of(record, told=True)
+    said = record.said or assembly.said_of(test, registry.world(record.world))
+    judging = assembly.judging_of(test)
+    if results is not None:
+        verdicts = {verdict.checker: verdict.valid for verdict in results.verdicts}
+        if said.replicated and "replicas" not in verdicts:
+            # Either a replay without final operations, or a release that did not compare replicas.
+            judging.final = record.said is None
+            said = msgspec.structs.replace(said, replicated=False)
+        if verdicts.get("faults", "valid") == "valid":
+            judging.asked = []  # no requested fault was missing
+        # A scenario sets `safety_only` itself. The stored outcome shows whether it mattered.
+        for safety_only in (judging.safety_only, not judging.safety_only):
+            if weigh(results.verdicts, results.problems, safety_only) == (results.outcome, results.summary):
+                judging.safety_only = safety_only
+                break
+    return msgspec.structs.replace(record, said=said, judging=judging)

@@ -1,0 +1,1 @@
+"""Fault kinds, their values, and their timeline in a history."""

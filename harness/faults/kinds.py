@@ -1,0 +1,120 @@
+"""One record per kind of fault: what it does to processes, links and disks.
+
+Checkers, the scheduler of faults and the command line read these records, and never compare a fault's name.
+A kind that has no record (a user's own nemesis, or one in a foreign history) may have done anything.
+
+To add a kind: add its record here, its package to `nemesis.registry`, and, if its value says more than
+`nodes`, the value's type to `harness.faults.values`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Any, Literal
+
+Restarts = Literal["never", "during the operation", "while it lasts"]
+
+
+@dataclass(frozen=True, slots=True)
+class FaultKind:
+    """The effects of one kind of fault. The history records it as `start-<name>` and `stop-<name>`."""
+
+    name: str
+    cuts: bool = False
+    """The `cut` of each completion is the complete set of links that are cut from then on."""
+    degrades_links: bool = False
+    """Packets are lost, delayed or damaged at times that the history does not record."""
+    kills: bool = False
+    """The `nodes` of the start are dead until a later operation starts them."""
+    pauses: bool = False
+    """The `nodes` of the start are paused until the stop."""
+    restarts: Restarts = "never"
+    """When processes may end and start again without an event of their own in the history."""
+    stop_starts: Literal["none", "named", "all"] = "none"
+    """Which nodes the stop starts: those that its completion names, or every node that does not run."""
+    loses_unsynced: bool = False
+    """A node may lose what it wrote to its disk and did not sync."""
+    victims_known: bool = False
+    """While it lasts, the history tells which nodes run and which can reach each other."""
+    safety_only: bool = False
+    """No system promises to recover from it, so only safety is checked."""
+    damages_disk: bool = False
+    """A node may exit or refuse to start at any later time, also after the stop."""
+    operator_action: bool = False
+    """It is planned work and not a failure, so other faults are scheduled to overlap with it."""
+    spares_majority: bool = False
+    """All nodes keep running and can reach each other."""
+    depends_on_host: bool = False
+    """Some hosts or containers of a world can inject it and others cannot."""
+
+    @property
+    def start(self) -> str:
+        return f"start-{self.name}"
+
+    @property
+    def stop(self) -> str:
+        return f"stop-{self.name}"
+
+    @property
+    def isolates(self) -> bool:
+        """Whether it takes the nodes that it names out of the cluster, and leaves the others untouched."""
+        return self.cuts or self.kills or self.pauses
+
+    @property
+    def affects_only_links(self) -> bool:
+        return (self.cuts or self.degrades_links) and self.restarts == "never"
+
+
+PARTITION = FaultKind("partition", cuts=True, victims_known=True)
+KILL = FaultKind("kill", kills=True, stop_starts="all", victims_known=True)
+POWER = replace(KILL, name="power", loses_unsynced=True, depends_on_host=True)
+PAUSE = FaultKind("pause", pauses=True, victims_known=True)
+NETWORK = FaultKind("network", degrades_links=True, depends_on_host=True)
+CLOCK = FaultKind("clock", spares_majority=True, depends_on_host=True)
+CRASH_POINT = FaultKind(
+    "crash-point", restarts="while it lasts", stop_starts="all", loses_unsynced=True, depends_on_host=True
+)
+DISK = FaultKind("disk", stop_starts="named", victims_known=True, spares_majority=True, depends_on_host=True)
+BROKEN_DISK = FaultKind(
+    "disk",
+    restarts="while it lasts",
+    stop_starts="named",
+    loses_unsynced=True,
+    safety_only=True,
+    damages_disk=True,
+    depends_on_host=True,
+)
+PROCESSOR = FaultKind("processor", stop_starts="named", depends_on_host=True)
+MEMORY = replace(PROCESSOR, name="memory", restarts="while it lasts", safety_only=True)
+DESCRIPTORS = replace(MEMORY, name="descriptors")
+MEMBERSHIP = FaultKind("membership", restarts="during the operation", operator_action=True)
+MAINTENANCE = FaultKind("maintenance", operator_action=True, spares_majority=True)
+UPGRADE = FaultKind("upgrade", restarts="during the operation", operator_action=True)
+
+KINDS: Mapping[str, FaultKind] = {
+    **{
+        kind.name: kind
+        for kind in (
+            *(PARTITION, NETWORK, CLOCK, DISK, POWER, CRASH_POINT, KILL, PAUSE),
+            *(PROCESSOR, MEMORY, DESCRIPTORS, MEMBERSHIP, MAINTENANCE, UPGRADE),
+        )
+    },
+    "broken-disk": BROKEN_DISK,
+}
+"""Every built-in kind, by the name that `--nemesis` takes."""
+
+
+def kind_of(name: str, value: Any = None) -> FaultKind:
+    """Return the record of a kind. For an unknown name, return a record that rules nothing out.
+
+    Slow and broken disks have the same name in a history. Pass the `value` of the start's completion to tell
+    them apart.
+    """
+    kind = KINDS.get(name)
+    if kind is None:
+        return FaultKind(name, degrades_links=True, restarts="while it lasts", loses_unsynced=True)
+    if kind is DISK and value is not None:
+        is_slow = isinstance(value, Mapping) and value.get("condition") == "slow"
+        return DISK if is_slow else BROKEN_DISK
+    return kind

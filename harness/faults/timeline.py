@@ -1,0 +1,411 @@
+"""The timeline of faults: what the nemesis had done to the cluster at each time, read from the history alone.
+
+Rules
+-----
+1. A fault begins somewhere between the two events of the operation that causes it, and ends likewise. So the
+   cluster's condition is known from a nemesis operation's completion to the next one's invocation; in between
+   it is in doubt, and belongs to no `Condition`.
+2. The record of a fault's kind (`harness.faults.kinds`) says what its values mean. The package `nemesis`
+   documents their form. Any completion may also name the nodes that the operation `restarted`.
+3. While a fault lasts whose victims are not known, no node is known to run or to reach another
+   (`Condition.vague`).
+4. Nothing is known after an operation that did not complete, or whose value has another form, as in a
+   foreign history.
+5. A fault lasts no longer than its effect: any operation that starts a node ends that node's kill.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from splitbrain.harness.faults.kinds import KILL, KINDS, FaultKind, kind_of
+from splitbrain.harness.history import COMPARE, History, Op
+
+Link = tuple[str, str]
+"""A directed pair of nodes: what the first sends, the second does not receive."""
+
+TOLD_LATER = ("fell", "lacked", "done", "refused")
+"""Fields that the stop of a fault adds to its value: the nodes that reached a crash point, hit a limit, or
+completed or refused an operator's action."""
+
+PLANNED = "planned"
+"""The field that lists, as [seconds since its invocation, f, value], what an operation was doing when it
+failed, or when a violation ended the run."""
+
+LEADER_TARGETS = ("leader", "next-leader", "succession", "successor")
+"""The targets of faults that are meant to cause a failover."""
+
+INSTANT_NS = 5_000_000
+"""A fault that is shorter was stopped as soon as it was started, because the nemesis was behind schedule."""
+WORKING_NS = 1_000_000_000
+"""How long the nodes of a fault should run under it, if they are down for most of its time."""
+
+CHECK_OFFSETS = "check-offsets"
+"""The function that reads clocks which have been off."""
+AWAIT_MOMENT = "await-moment"
+"""The function that watches the nodes' logs for the line that a fault waits for."""
+OBSERVATIONS = frozenset({CHECK_OFFSETS, AWAIT_MOMENT, COMPARE})
+"""Functions of the nemesis that change nothing."""
+
+FAULTS = frozenset(f for kind in KINDS.values() for f in (kind.start, kind.stop))
+"""The functions of all built-in faults."""
+
+
+def began_ns(begun: Op, completed: Op) -> int:
+    """When the operation did what it did: at its end, unless it says how long it `waited` for whom it hit.
+
+    That is for whatever takes a while, as a restart of all nodes in turn.
+    """
+    waited = completed.value.get("waited") if isinstance(completed.value, dict) else None
+    return begun.time + round(waited * 1e9) if isinstance(waited, int | float) else completed.time
+
+
+def is_fault(f: str) -> bool:
+    """Whether the function begins or ends a fault, of whatever kind."""
+    return f.startswith(("start-", "stop-"))
+
+
+def is_start(f: str) -> bool:
+    """Whether the function begins a fault."""
+    return f.startswith("start-")
+
+
+def kind_name(f: str) -> str:
+    """Return the kind of fault that a function begins or ends; for any other function, its own name."""
+    return f.partition("-")[2] if is_fault(f) else f
+
+
+def _names(value: Any, field: str) -> frozenset[str] | None:
+    """Return the nodes that a field of a value lists; None if the field is missing or has another form."""
+    listed = value.get(field) if isinstance(value, Mapping) else None
+    if isinstance(listed, list | tuple) and all(isinstance(name, str) for name in listed):
+        return frozenset(listed)
+    return None
+
+
+def links_in(value: Any, field: str) -> frozenset[Link] | None:
+    """Return the links that a field of a value lists; None if the field is missing or has another form."""
+    listed = value.get(field) if isinstance(value, Mapping) else None
+    if isinstance(listed, list | tuple) and all(
+        isinstance(link, list | tuple) and len(link) == 2 and all(isinstance(end, str) for end in link)
+        for link in listed
+    ):
+        return frozenset((sender, receiver) for sender, receiver in listed)
+    return None
+
+
+@dataclass(frozen=True, slots=True)
+class Condition:
+    """What is cut, dead and paused for a while."""
+
+    begin_ns: int
+    """Completion of the operation that brought it about; the start of the run for the first."""
+    end_ns: int
+    """Invocation of the operation that ended it; the last event for the last."""
+    cut: frozenset[Link] = frozenset()
+    dead: frozenset[str] = frozenset()
+    paused: frozenset[str] = frozenset()
+    vague: frozenset[str] = frozenset()
+    """What else goes on of which nobody knows whom it hits when."""
+
+    @property
+    def whole(self) -> bool:
+        """Nothing is broken."""
+        return not (self.cut or self.dead or self.paused or self.vague)
+
+    def running(self, nodes: Iterable[str]) -> list[str]:
+        return [node for node in nodes if node not in self.dead and node not in self.paused]
+
+    def components(self, nodes: Iterable[str]) -> Iterator[frozenset[str]]:
+        """The running nodes in groups that nothing passes between, in either direction.
+
+        None at all while something vague goes on: nobody knows.
+        """
+        left = [] if self.vague else self.running(nodes)
+        while left:
+            group = {left[0]}
+            grown = True
+            while grown:
+                more = {
+                    node
+                    for node in left
+                    if node not in group
+                    and any((node, one) not in self.cut or (one, node) not in self.cut for one in group)
+                }
+                group |= more
+                grown = bool(more)
+            yield frozenset(group)
+            left = [node for node in left if node not in group]
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """One fault from its beginning to its end."""
+
+    kind: str
+    """"partition", "kill", ...: what its functions are called after `start-` and `stop-`."""
+    begin_ns: int
+    """`began_ns` of the operation that did it."""
+    end_ns: int
+    """Invocation of the operation that ended it, or the last event."""
+    value: Any
+    """What was done, in full; and of `TOLD_LATER` what its end tells."""
+    leaders: tuple[tuple[int, str | None], ...] = ()
+    """Who led from when on, as the system said while it lasted; None: nobody that was known."""
+
+    @property
+    def effects(self) -> FaultKind:
+        """The record of its kind."""
+        return kind_of(self.kind, self.value)
+
+    @property
+    def nodes(self) -> frozenset[str]:
+        """The nodes that its value names as hit."""
+        return _names(self.value, "nodes") or frozenset()
+
+
+def conditions(history: History) -> list[Condition]:
+    """The cluster's conditions in order of time; what is between two of them is in doubt."""
+    end_ns = int(history.time[-1]) if len(history) else 0
+    found: list[Condition] = []
+    current = Condition(0, end_ns)
+    for begun, _, after in _operations(history):
+        found.append(replace(current, end_ns=begun.time))
+        if after is None:
+            return found
+        current = after
+    return [*found, replace(current, end_ns=max(end_ns, current.begin_ns))]
+
+
+def _operations(history: History) -> Iterator[tuple[Op, Op | None, Condition | None]]:
+    """What the nemesis did: both events, and the condition that they left; None once nobody knows it."""
+    current: Condition | None = Condition(0, 0)
+    for begun, completed in history.nemesis:
+        if is_fault(begun.f):
+            current = None if current is None or completed is None else after(current, completed)
+            yield begun, completed, current
+
+
+def meant(value: Any) -> str | None:
+    """Whom a fault was to hit, and what was to happen there if its kind has several things: "one (rotten)".
+    None if its completion names nobody."""
+    if not isinstance(value, Mapping) or not isinstance(target := value.get("target"), str):
+        return None
+    how = next((value[name] for name in ("condition", "change", "step") if name in value), None)
+    return target if how is None else f"{target} ({how})"
+
+
+def hits(value: Any) -> bool:
+    """Whether a fault that was done, as its completion says it, was done to anything.
+
+    Who was to be hit may not have been running, and what was to rot or to be reset may not have been there.
+    Traps hit those who fall into them, and the leader that is killed to have others vote; too little of
+    something those who had `lacked` it. What happens to a disk on which there is nothing happens to nobody.
+    """
+    if not isinstance(value, Mapping):
+        return True
+    for field in ("lacked", "done"):
+        if field in value:
+            return bool(value[field])
+    unwritten = _names(value, "unwritten")
+    if unwritten is not None and (_names(value, "nodes") or frozenset()) <= unwritten:
+        return bool(value.get("leader"))
+    if "fell" in value:
+        return bool(value["fell"] or value.get("leader"))
+    if "reset" in value:
+        return bool(value["reset"])
+    damaged = value.get("damaged")
+    if isinstance(damaged, Mapping):
+        return any(what is not None for what in damaged.values())
+    whom = [value[name] for name in ("cut", "links", "nodes", "clocks", "leader") if name in value]
+    return not whom or any(whom)
+
+
+def faults(history: History) -> list[Fault]:
+    """Every fault that was done, in the order of their beginnings.
+
+    One ends with the `stop-` of its kind, with the next of its kind, which takes its place, with whatever
+    else undoes it, or with the run.
+    """
+    found: list[Fault] = []
+    lasting: dict[str, int] = {}
+    leaders: list[tuple[int, str | None]] = []
+    for begun, completed, condition in _operations(history):
+        verb, _, kind = begun.f.partition("-")
+        for other, number in list(lasting.items()):
+            if other == kind:
+                found[lasting.pop(other)] = _ended(found[number], begun, completed)
+            elif condition is not None and not _lasts(found[number], condition):
+                found[lasting.pop(other)] = _ended(found[number], begun, None)
+        if completed is None or completed.error is not None:
+            continue
+        if verb == "start":
+            lasting[kind] = len(found)
+            found.append(Fault(kind, began_ns(begun, completed), int(history.time[-1]), completed.value))
+        else:
+            leaders += _leaders(completed.value)
+    return [replace(one, leaders=_changes(leaders, one)) for one in found]
+
+
+def election_kills(history: History) -> Iterator[Fault]:
+    """Yield a kill for each leader that was restarted to cause the election that another fault waited for."""
+    for begun, completed in history.nemesis:
+        value = completed.value if completed is not None and isinstance(completed.value, dict) else {}
+        deposed = value.get("deposed")
+        leader = deposed.get("leader") if isinstance(deposed, dict) else None
+        if completed is not None and isinstance(leader, str) and leader in (_names(value, "restarted") or ()):
+            yield Fault(KILL.name, begun.time, completed.time, {"nodes": [leader]})
+
+
+def effective_faults(history: History) -> list[Fault]:
+    """Return the faults that hit something, and lasted long enough to matter."""
+    known = conditions(history)
+    return [fault for fault in faults(history) if hits(fault.value) and _has_mattered(fault, known)]
+
+
+def _has_mattered(fault: Fault, known: Iterable[Condition]) -> bool:
+    effects, length = fault.effects, fault.end_ns - fault.begin_ns
+    if effects.kills or effects.restarts != "never" or effects.operator_action:
+        return True
+    down = sum(
+        max(0, min(one.end_ns, fault.end_ns) - max(one.begin_ns, fault.begin_ns))
+        for one in known
+        if effects.spares_majority and fault.nodes and fault.nodes <= one.dead | one.paused
+    )
+    return length - down >= max(INSTANT_NS, min(WORKING_NS, length // 2))
+
+
+def _leaders(value: Any) -> Iterator[tuple[int, str | None]]:
+    """Yield the changes of leader that a stop's completion lists, with their times in nanoseconds."""
+    changes = value.get("leaders") if isinstance(value, dict) else None
+    for change in changes if isinstance(changes, list | tuple) else ():
+        match change:
+            case [int() | float() as seconds, str() | None as node]:
+                yield round(seconds * 1e9), node
+
+
+def _ended(fault: Fault, begun: Op, told: Op | None) -> Fault:
+    """The fault with its end, and with whatever that tells of it."""
+    value = fault.value
+    if told is not None and isinstance(told.value, dict) and isinstance(value, dict):
+        value = {**value, **{name: told.value[name] for name in TOLD_LATER if name in told.value}}
+    return replace(fault, end_ns=begun.time, value=value)
+
+
+def _lasts(fault: Fault, condition: Condition) -> bool:
+    """Whether anything of the fault is left in the cluster's condition."""
+    effects = fault.effects
+    if not (effects.kills or effects.pauses):
+        return True
+    return not fault.nodes.isdisjoint(condition.paused if effects.pauses else condition.dead)
+
+
+def _changes(leaders: Iterable[tuple[int, str | None]], fault: Fault) -> tuple[tuple[int, str | None], ...]:
+    """Of what was said while the fault lasted, the first and whatever was new."""
+    said: list[tuple[int, str | None]] = []
+    for at, node in leaders:
+        if fault.begin_ns <= at <= fault.end_ns and (not said or said[-1][1] != node):
+            said.append((at, node))
+    return tuple(said)
+
+
+def after(current: Condition, completed: Op) -> Condition | None:
+    """Return the condition that a fault's start or stop left, or None if its completion does not tell."""
+    value, starts = completed.value, is_start(completed.f)
+    if completed.error is not None or not isinstance(value, dict):
+        return None
+    kind = kind_of(kind_name(completed.f), value if starts else None)
+    nodes = _names(value, "nodes")
+    cut = links_in(value, "cut") if kind.cuts else current.cut
+    if cut is None or kind.damages_disk or (nodes is None and (kind.kills or kind.pauses)):
+        return None
+    nodes = nodes or frozenset()
+    restarted = _names(value, "restarted") or frozenset()
+    dead, paused, vague = current.dead - restarted, current.paused - restarted, current.vague
+    if not kind.victims_known:
+        vague = vague | {kind.name} if starts else vague - {kind.name}
+    if starts and kind.kills:
+        dead, paused = dead | nodes, paused - nodes
+    elif kind.pauses:
+        paused = paused | nodes if starts else paused - nodes
+    elif not starts and kind.stop_starts != "none":
+        # A node may have died at a crash point while it was paused.
+        dead, paused = frozenset() if kind.stop_starts == "all" else dead - nodes, paused - nodes
+    elif starts and isinstance(leader := value.get("leader"), str):  # it is killed to cause an election
+        paused -= {leader}
+    return Condition(completed.time, current.end_ns, cut, dead, paused, vague)
+
+
+def last_heal_ns(history: History) -> int | None:
+    """When the last fault was over: the cluster is whole from then to the end. None if it is not whole at the
+    end, or if one cannot tell."""
+    known = conditions(history)
+    faults = [pair for pair in history.nemesis if is_fault(pair[0].f)]
+    if len(known) != len(faults) + 1 or not known[-1].whole:
+        return None
+    heal = known[-1].begin_ns
+    for condition in reversed(known):
+        if not condition.whole:
+            break
+        heal = condition.begin_ns
+    return heal
+
+
+def first_beyond_links(history: History) -> Op | None:
+    """Return the first invocation of the nemesis that may affect more than links."""
+    for begun, completed in history.nemesis:
+        if begun.f in OBSERVATIONS or (is_fault(begun.f) and not is_start(begun.f)):
+            continue
+        restarted = completed is not None and _names(completed.value, "restarted")
+        if restarted or not kind_of(kind_name(begun.f)).affects_only_links:
+            return begun
+    return None
+
+
+class Restarts:
+    """Tells whether a node's process may have been replaced between two events of a history."""
+
+    def __init__(self, history: History) -> None:
+        self._replaced: dict[str, list[int]] = {}
+        """By node, the events by which its process had been killed, or started again."""
+        self._unseen: list[tuple[int, int]] = []
+        """The first and last event of each stretch in which any node may restart without an event."""
+        last = len(history)
+        lasting: dict[str, int] = {}
+        for begun, completed in history.nemesis:
+            if begun.f in OBSERVATIONS:
+                continue
+            end, value = (last, None) if completed is None else (completed.index, completed.value)
+            if not is_fault(begun.f):  # Jepsen's `kill`, `start` and others
+                self._unseen.append((begun.index, end))
+                continue
+            starts = is_start(begun.f)
+            kind = kind_of(kind_name(begun.f), (value or {}) if starts else None)
+            nodes = _names(value, "nodes")
+            if kind.restarts == "during the operation" or _names(value, "restarted"):
+                self._unseen.append((begun.index, end))
+            if not starts and kind.name in lasting:
+                self._unseen.append((lasting.pop(kind.name), end))
+            elif starts and (kind.restarts == "while it lasts" or (kind.kills and nodes is None)):
+                lasting.setdefault(kind.name, begun.index)
+            elif starts and kind.kills:
+                self._note(nodes, end)
+            elif not starts and kind.stop_starts != "none":  # also a node that had crashed
+                self._note(nodes, begun.index)
+        self._unseen += [(begin, last) for begin in lasting.values()]
+
+    def _note(self, nodes: Iterable[str] | None, event: int) -> None:
+        for node in nodes or ():
+            self._replaced.setdefault(node, []).append(event)
+
+    def life(self, node: str, event: int) -> int | None:
+        """Return a number that two events share only if the node did not restart between them.
+
+        Returns None if the node may be restarting at this event.
+        """
+        if any(begin <= event <= end for begin, end in self._unseen):
+            return None
+        replaced = sum(one < event for one in self._replaced.get(node, ()))
+        return replaced + sum(end < event for _, end in self._unseen)

@@ -1,0 +1,197 @@
+"""Nights on more machines than this one: entries are done by the workers of a Dask cluster.
+
+Rules
+-----
+1. A worker does an entry as this machine would, in a process of its own (`harness.night.process`) and a store
+   of its own, which comes back as a whole. Nothing has to be shared but the installed packages.
+2. What a worker that dies was at is given to another one by the scheduler. A result comes but once.
+3. Who is not asked for any longer, since the night was interrupted or killed, ends in good order.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import re
+import select
+import shutil
+import tarfile
+from contextlib import suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import IO, Any
+
+import msgspec
+
+from splitbrain.harness import store
+from splitbrain.harness.night.process import Process, settled
+from splitbrain.harness.night.work import Job
+from splitbrain.harness.store.night import EntryRecord
+from splitbrain.harness.workers import dask
+
+_LOOK_SECONDS = 1.0
+"""How often a worker looks whether its result is still wanted."""
+
+
+class Result(msgspec.Struct):
+    """What comes back of an entry."""
+
+    entry: EntryRecord
+    runs: bytes
+    """The folders of its runs, as a compressed tar file."""
+
+
+class _UnsafeResult(Exception):
+    """A worker's result names a path outside the run."""
+
+
+class Cluster:
+    """Implements `harness.night.process.Machines`."""
+
+    def __init__(self, address: str) -> None:
+        """Raises `harness.workers.dask.NoCluster`."""
+        self._client = dask.connect(address)
+
+    def room(self) -> int:
+        """One for each thread of a worker; while there is none, one that waits for it."""
+        return dask.threads(self._client)
+
+    def begin(self, job: Job, output: Path) -> Remote:
+        return Remote(self._client, job)
+
+    def close(self) -> None:
+        self._client.close()
+
+
+class Remote:
+    """Implements `harness.night.process.Worker`."""
+
+    def __init__(self, client: Any, job: Job) -> None:
+        self._root = Path(job.store)
+        self._died: str | None = None
+        reading, self._writing = os.pipe()
+        self.stdout: IO[bytes] = os.fdopen(reading, "rb", buffering=0)
+        self._future = client.submit(_do, msgspec.json.encode(job), pure=False)
+        self._future.add_done_callback(lambda future: os.close(self._writing))
+        self._heard = False
+
+    def heard(self) -> EntryRecord | None:
+        if self._heard:
+            return None
+        self._heard = True
+        self.stdout.read(1)  # there is an end, and nothing before it
+        try:
+            result = msgspec.msgpack.decode(self._future.result(), type=Result)
+        except Exception as error:  # whatever it is, of whatever machine: it is told
+            self._died = (
+                "stopped by Ctrl-C" if self._future.cancelled() else f"{type(error).__name__}: {error}"
+            )
+            return None
+        try:
+            _unpack(result, self._root)
+        except OSError as error:
+            raise store.unwritable(self._root, error) from error
+        except _UnsafeResult as error:
+            self._died = str(error)
+            return None
+        return result.entry
+
+    def go_on(self) -> None:
+        pass
+
+    def interrupt(self) -> None:
+        self._future.cancel()
+
+    def end(self) -> str | None:
+        self.stdout.close()
+        return self._died
+
+
+def _unpack(result: Result, root: Path) -> None:
+    """Put the runs into the store, under the names that they have, or else the next that are free."""
+    with tarfile.open(fileobj=io.BytesIO(result.runs)) as archive:
+        for run in result.entry.runs:
+            if run.folder is None:
+                continue
+            there, number = _relative(run.folder), 1
+            first = re.sub(r"(T\d{6})-\d+$", r"\1", there)
+            while True:
+                with suppress(FileExistsError):
+                    (root / run.folder).mkdir(parents=True)
+                    break
+                number += 1
+                run.folder = f"{first}-{number}"
+            try:
+                _extract(archive, there, root / run.folder)
+            except (OSError, _UnsafeResult):
+                shutil.rmtree(root / run.folder, ignore_errors=True)
+                raise
+
+
+def _extract(archive: tarfile.TarFile, folder: str, target: Path) -> None:
+    """Copy the archive's `folder` into `target`, and write nowhere else.
+
+    tarfile's own `filter="data"` needs Python 3.11.4, and Debian 12 has 3.11.2. Owners and special modes are
+    dropped. So are sockets, devices and links that leave the run, which a node's data directory may contain.
+    """
+    inside = target.resolve()
+    links: dict[Path, str] = {}
+    for member in archive.getmembers():
+        if not member.name.startswith(f"{folder}/"):
+            continue
+        path = inside / _relative(member.name.removeprefix(f"{folder}/"))
+        (path if member.isdir() else path.parent).mkdir(parents=True, exist_ok=True)
+        if member.issym():
+            links[path] = member.linkname
+        elif (member.isfile() or member.islnk()) and (content := archive.extractfile(member)):
+            with content, path.open("wb") as file:
+                shutil.copyfileobj(content, file)
+            path.chmod(member.mode & 0o755 | 0o600)
+            os.utime(path, (member.mtime, member.mtime))
+    # Links come last, so that no file is written through one. A link's own directory is never a link.
+    for path, destination in links.items():
+        with suppress(FileExistsError):
+            path.symlink_to(destination)
+    for path in [one for one in links if not Path(os.path.realpath(one)).is_relative_to(inside)]:
+        path.unlink()
+
+
+def _relative(name: str) -> str:
+    """Return the name. Raises _UnsafeResult if it leads out of the directory that it is joined to."""
+    if os.path.isabs(name) or ".." in Path(name).parts:
+        raise _UnsafeResult(f"the worker sent a path outside its run: {name!r}")
+    return name
+
+
+# --- On the worker's machine -------------------------------------------------------------------------------
+
+
+def _do(asked: bytes) -> bytes:
+    """Do an entry; a `Result`."""
+    from distributed import get_worker
+
+    worker: Any = get_worker()
+    task = worker.state.tasks[worker.get_current_task()]
+    job = msgspec.json.decode(asked, type=Job)
+    entry = job.entry
+    with TemporaryDirectory(prefix="splitbrain-") as name:
+        root = Path(name) / "store"
+        process = Process(msgspec.structs.replace(job, store=str(root)), Path(name) / "output")
+        wanted = True
+        while True:
+            if select.select([process.stdout], [], [], _LOOK_SECONDS)[0]:
+                told = process.heard()
+                if told is None:
+                    break
+                entry = told
+                process.go_on()
+            elif wanted and task.state != "executing":
+                wanted = False
+                process.interrupt()
+        settled(entry, process.end())
+        packed = io.BytesIO()
+        with tarfile.open(fileobj=packed, mode="w:gz", compresslevel=1) as archive:
+            for run in entry.runs:
+                if run.folder is not None:
+                    archive.add(root / run.folder, run.folder)
+    return msgspec.msgpack.encode(Result(entry, packed.getvalue()))

@@ -1,0 +1,208 @@
+"""Does a night: its entries side by side, each in a process of its own.
+
+Rules
+-----
+1. As many entries go on at once as there are cores, and memory for them. A simulated one, whose time is its
+   own, has a low priority, so that it takes little but what real ones leave. Two never share a host.
+2. The next is the first of the plan that would be over in time. But what failed on real processes is looked
+   for in the simulator next, if it is planned there: there it can be made small. And one that is simulated
+   goes well with one that is not: the one needs a processor all the time, the other hardly any.
+3. What a process tells is in the record before the process goes on; one that dies costs its own entry.
+4. However the night ends, its processes end first, and the record says what became of them. A night that was
+   killed takes them with it, and its record says the same (`harness.store.night.read`).
+5. Nothing begins where there is no room for what it would leave.
+"""
+
+from __future__ import annotations
+
+import selectors
+import shutil
+import sys
+import time
+from collections.abc import Generator, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from splitbrain.harness import index, store
+from splitbrain.harness.night import plan
+from splitbrain.harness.night.process import Machines, Worker, settled
+from splitbrain.harness.night.work import Job
+from splitbrain.harness.options import SIMULATED_WORLD, resolve
+from splitbrain.harness.store import StoreError
+from splitbrain.harness.store.night import EntryRecord, Keeper
+
+_OVERHEAD_SECONDS = 20.0
+"""What a run takes besides its main phase: set-up, recovery, and whatever judges it."""
+_SWEEP_SECONDS = 10.0
+"""With less a sweep is not worth its beginning."""
+_ROOM_BYTES = 64 << 20
+"""Of one entry, on the store's disk."""
+
+
+_LOOKED_FOR = "failed on real processes"
+
+
+class Conductor:
+    """A night that goes on. Once it has begun the keeper is its own."""
+
+    def __init__(self, keeper: Keeper, root: Path, machines: Machines) -> None:
+        self.record = keeper.record
+        self._keeper = keeper
+        self._root = root
+        self._machines = machines
+        self._demands = [_Demand.of(entry, root) for entry in self.record.entries]
+        self._workers: dict[int, Worker] = {}
+        """By the number of their entry."""
+        self._selector = selectors.DefaultSelector()
+        self._spent_before = self.record.spent_seconds
+        self._began = time.monotonic()
+
+    def finished(self) -> Generator[EntryRecord, None, None]:
+        """Go on with the night; each entry as soon as it is over.
+
+        Raises StoreError if there is no room for more, and KeyboardInterrupt; then everything has ended, and
+        the night can be gone on with.
+        """
+        for entry in self.record.entries:
+            if entry.state in ("running", "interrupted"):  # when the night was
+                entry.state, entry.reason, entry.tried = "planned", "", 0
+        try:
+            while self._begin():
+                yield from self._hear()
+            for entry in self.record.entries:
+                if entry.state == "planned":
+                    entry.state, entry.reason = "skipped", "the night's time budget ran out"
+                    yield entry
+            self.record.finished = store.now()
+            self._save()
+        finally:
+            self._end()
+            self._keeper.close()
+            index.refresh(self._root, sys.stdout)  # it tells of what was planned, too
+
+    def left(self) -> float:
+        """Seconds until the night is over."""
+        return self.record.budget_seconds - self._spent()
+
+    def at_work(self) -> list[EntryRecord]:
+        """The entries that go on."""
+        return [self.record.entries[number] for number in self._workers]
+
+    def _spent(self) -> float:
+        return self._spent_before + time.monotonic() - self._began
+
+    def _save(self) -> None:
+        self.record.spent_seconds = round(self._spent(), 1)
+        self._keeper.save()
+
+    # --- Beginning
+
+    def _begin(self) -> bool:
+        """Begin what there is room for. Whether anything goes on."""
+        while len(self._workers) < self._machines.room() and (number := self._next()) is not None:
+            free = shutil.disk_usage(self._root).free
+            if free < _ROOM_BYTES * (len(self._workers) + 1):
+                if self._workers:
+                    break
+                raise StoreError(f"{self._root}: only {free >> 20} MB are free, too few for another run")
+            entry = self.record.entries[number]
+            entry.state = "running"
+            self._save()
+            output = self._keeper.folder / "output" / f"{number}.txt"
+            job = Job(entry=entry, store=str(self._root), seconds=self.left())
+            try:
+                output.parent.mkdir(exist_ok=True)
+                worker = self._machines.begin(job, output)
+            except OSError as error:
+                entry.state = "planned"
+                raise store.unwritable(output, error) from error
+            self._workers[number] = worker
+            self._selector.register(worker.stdout, selectors.EVENT_READ, number)
+        return bool(self._workers)
+
+    def _next(self) -> int | None:
+        """The entry that is to begin now, if any is."""
+        taken = {place for number in self._workers for place in self._demands[number].places}
+        possible = [
+            number
+            for number, (entry, demand) in enumerate(zip(self.record.entries, self._demands, strict=True))
+            if entry.state == "planned" and demand.seconds <= self.left() and taken.isdisjoint(demand.places)
+        ]
+        simulated = {entry.world == SIMULATED_WORLD for entry in self.at_work()}
+
+        def later(number: int) -> tuple[bool, bool]:
+            entry = self.record.entries[number]
+            return entry.because != _LOOKED_FOR, (entry.world == SIMULATED_WORLD) in simulated
+
+        return min(possible, key=later, default=None)
+
+    def _look_for(self, over: EntryRecord) -> None:
+        """If it failed on real processes: rule 2."""
+        if over.world == SIMULATED_WORLD or over.outcome not in ("invalid", "crashed", "no liveness"):
+            return
+        for entry in self.record.entries:
+            same = (entry.system, entry.workload) == (over.system, over.workload)
+            if same and entry.world == SIMULATED_WORLD and entry.state == "planned":
+                entry.because = _LOOKED_FOR
+
+    # --- Hearing
+
+    def _hear(self) -> Iterator[EntryRecord]:
+        """Wait until something is told, and write it down; those entries that are over now."""
+        for number, worker in self._told():
+            if worker is None:
+                self._look_for(self.record.entries[number])
+            self._save()
+            if worker is not None:
+                worker.go_on()
+            else:
+                yield self.record.entries[number]
+
+    def _told(self) -> Iterator[tuple[int, Worker | None]]:
+        """Wait until something is told, and put it into the record. None: that was the last."""
+        for key, _ in self._selector.select():
+            number: int = key.data
+            worker = self._workers[number]
+            entry = worker.heard()
+            if entry is not None:
+                self.record.entries[number] = entry
+                yield number, worker
+                continue
+            self._selector.unregister(worker.stdout)
+            del self._workers[number]
+            self.record.entries[number] = settled(self.record.entries[number], worker.end())
+            yield number, None
+
+    def _end(self) -> None:
+        """Have everything end that goes on, in good order (at once if Ctrl-C is pressed again)."""
+        for worker in self._workers.values():
+            worker.interrupt()
+        while self._workers:
+            for _, told in self._told():
+                self._try_to_save()
+                if told is not None:
+                    told.go_on()
+        self._try_to_save()
+
+    def _try_to_save(self) -> None:
+        with suppress(StoreError):  # the disk may be full: then what was written before says the same
+            self._save()
+
+
+@dataclass(frozen=True)
+class _Demand:
+    """What an entry needs."""
+
+    seconds: float
+    places: frozenset[str]
+    """The hosts that its nodes are, if the plan names them."""
+
+    @classmethod
+    def of(cls, entry: EntryRecord, root: Path) -> _Demand:
+        options = plan.options_of(entry, root)
+        places = frozenset(resolve.places(options) or ())
+        if entry.world == SIMULATED_WORLD:
+            return cls(_SWEEP_SECONDS, places)
+        run = resolve.spec(options, entry.workload, entry.nemesis)
+        return cls(run.time_limit + _OVERHEAD_SECONDS, places)

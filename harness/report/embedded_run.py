@@ -1,0 +1,75 @@
+"""The run itself, in its report: whoever has only the page can judge it again.
+
+    splitbrain check report.html
+
+It is a tar file, gzipped, in base64. A page may come from a stranger: of what it carries, the files below are
+taken, as data, and nothing of it is run.
+"""
+
+from __future__ import annotations
+
+import base64
+import gzip
+import io
+import re
+import shutil
+import tarfile
+import zlib
+from pathlib import Path
+
+from splitbrain.harness import limits
+from splitbrain.harness.history import files
+from splitbrain.harness.store import ADAPTER, WORKLOAD, protocol_trace
+
+FILES = ("test.json", "verdicts.json", ADAPTER, WORKLOAD, "history.jsonl", protocol_trace.FILE)
+
+PACKED_MAX = 16 << 20
+"""Bytes: trackers of bugs take files of 25 MB."""
+_ENTRIES_MAX = 1000
+
+
+class NothingCarried(Exception):
+    """There is no run in this page; the message says why."""
+
+
+def pack(directory: Path) -> str:
+    """What the page carries of the run in this folder; "" if it is too long."""
+    packed = io.BytesIO()
+    with (
+        gzip.GzipFile(fileobj=packed, mode="wb", compresslevel=6, mtime=0) as compressed,
+        tarfile.open(fileobj=compressed, mode="w", format=tarfile.PAX_FORMAT) as archive,
+    ):
+        for name in FILES:
+            try:
+                data = (directory / name).read_bytes()
+            except OSError:
+                continue  # the page says in its place what is missing
+            entry = tarfile.TarInfo(name)
+            entry.size = len(data)
+            archive.addfile(entry, io.BytesIO(data))
+    return base64.b64encode(packed.getvalue()).decode() if packed.tell() <= PACKED_MAX else ""
+
+
+def unpack(page: Path, directory: Path) -> None:
+    """Write the page's run into the directory. Raises NothingCarried, LimitExceeded, OSError."""
+    found = re.search(rb'<script type="text/plain" id="run">([A-Za-z0-9+/=]*)</script>', files.load(page))
+    if found is None:
+        raise NothingCarried("this is no report of a run, or one of an older splitbrain")
+    if not found[1]:
+        raise NothingCarried("the run was too long for its page: ask for its folder in the store")
+    try:
+        packed = base64.b64decode(found[1])
+        content = io.BufferedReader(files.Unpacked(io.BytesIO(packed), page))
+        with tarfile.open(fileobj=content, mode="r|", bufsize=1 << 20) as archive:
+            size = 0
+            for count, entry in enumerate(archive):
+                size += entry.size
+                limits.check_unpacked(size, len(packed), page)  # before any of it reaches the disk
+                if count >= _ENTRIES_MAX:
+                    raise NothingCarried("what it carries is damaged: it has more files than a run")
+                data = archive.extractfile(entry) if entry.name in FILES and entry.isfile() else None
+                if data is not None:
+                    with (directory / entry.name).open("wb") as file:
+                        shutil.copyfileobj(data, file)
+    except (tarfile.TarError, EOFError, ValueError, RecursionError, gzip.BadGzipFile, zlib.error) as error:
+        raise NothingCarried(f"what it carries is damaged: {error}") from error

@@ -1,0 +1,1 @@
+"""The run loop: phases, interpreter, recorder and checking."""

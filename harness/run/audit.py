@@ -1,0 +1,185 @@
+"""Checks from outside that each fault took effect as its completion records it.
+
+Checkers reason from the recorded faults, so a fault that differs from its record makes every verdict
+worthless. After each start and stop the audit checks:
+
+- links: no probe crosses a cut link, and one crosses every other link between running nodes;
+- loss and latency: not all probes cross the shaped links in time;
+- processes: killed nodes do not run, paused nodes stand still, and resumed and restarted nodes run;
+- clocks: a clock that jumped reads closer to its new time than to the right one.
+
+A check fails only on evidence that a slow machine cannot produce. What a world cannot probe is reported as
+unverified.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Collection, Mapping, Set
+from itertools import permutations
+from random import Random
+from typing import Any
+
+from splitbrain.harness.faults import values
+from splitbrain.harness.faults.kinds import KINDS, NETWORK, FaultKind, kind_of
+from splitbrain.harness.faults.timeline import is_start, kind_name, links_in
+from splitbrain.harness.worlds import Cluster, InjectionError, Link, Probed
+
+LINKS_MAX = 210
+"""All links of 15 nodes. Of more, a sample is probed, or the kernel's neighbour table overflows."""
+ARRIVAL_SECONDS = 5.0
+"""How long probes are sent again on a link that should be open."""
+FIRST_ARRIVAL_SECONDS = 1.0
+"""The same before the first fault, when a silent link only means that a firewall drops the probes."""
+PROBES_MAX = 200
+"""Per link: a socket's default buffer holds little more."""
+JUMP_SECONDS_MIN = 3.0
+"""A host's own clock may be off by less."""
+_FALSE_ALARM = 1e-9
+"""The highest accepted probability that a lossy link passes every probe."""
+_RETRY_SECONDS = 0.02
+
+
+class Audit:
+    """The audit of one run."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._probed = cluster if isinstance(cluster, Probed) else None
+        self._links: frozenset[Link] = frozenset()
+        """The links that passed a probe before the first fault. No others can be checked."""
+        self._unverified = "this world cannot probe links"
+        self._cut: frozenset[Link] = frozenset()
+        self._degrading: set[str] = set()
+        """The lasting kinds of fault under which any link may lose a probe."""
+        self._checks = 0
+
+    async def calibrate(self) -> None:
+        """Find the links that can be probed. Call it before the first fault of links."""
+        if self._probed is None:
+            return
+        links = list(permutations(self._cluster.nodes, 2))
+        sample = set(Random(0).sample(links, min(len(links), LINKS_MAX)))
+        try:
+            self._links = frozenset(await self._cross(sample, sample, FIRST_ARRIVAL_SECONDS))
+        except InjectionError as error:
+            self._unverified = f"the nodes cannot probe links: {error}"
+            return
+        silent = sample - self._links
+        self._unverified = f"UDP probes did not cross {_describe(silent)} before any fault" if silent else ""
+
+    async def verify(self, f: str, value: Mapping[str, Any]) -> str:
+        """Check a start or a stop that has completed with this value. Raises InjectionError.
+
+        Returns what could not be checked, or "".
+        """
+        kind, starts = kind_of(kind_name(f)), is_start(f)
+        if kind.degrades_links and starts:
+            self._degrading.add(kind.name)
+        else:
+            self._degrading.discard(kind.name)
+        if kind.name not in KINDS:
+            return ""
+        await self._verify_processes(kind, starts, value.get("nodes", ()))
+        await self._verify_clocks(value.get("clocks", {}))
+        if not kind.affects_only_links:
+            return ""
+        if kind.cuts:
+            self._cut = links_in(value, "cut") or frozenset()
+        await self._verify_cut()
+        if kind is NETWORK and starts:
+            await self._verify_shape(value)
+        return self._unverified if starts else ""
+
+    async def _verify_processes(self, kind: FaultKind, starts: bool, nodes: Collection[str]) -> None:
+        cluster = self._cluster
+        for node in nodes:
+            if kind.kills and starts and cluster.running(node):
+                raise InjectionError(f"{node} is recorded as killed, but it runs")
+            # A process that has crashed since its start is reported as a crash.
+            has_run = cluster.running(node) or any(
+                one.node == node and not one.expected for one in cluster.exits
+            )
+            if kind.stop_starts == "all" and not starts and not has_run:
+                raise InjectionError(f"{node} is recorded as started, but it does not run")
+            if kind.pauses and self._probed is not None:
+                paused = await self._probed.is_paused(node)
+                if paused is not None and paused != starts and cluster.running(node):
+                    recorded, found = ("paused", "runs") if starts else ("resumed", "stands still")
+                    raise InjectionError(f"{node} is recorded as {recorded}, but it {found}")
+
+    async def _verify_clocks(self, clocks: Mapping[str, Mapping[str, float]]) -> None:
+        if "clock reading" not in self._cluster.capabilities:
+            return
+        for node, skew in clocks.items():
+            wanted = skew["offset"]
+            if abs(wanted) < JUMP_SECONDS_MIN or skew.get("strobe") or skew.get("drift"):
+                continue
+            found = await self._cluster.read_clock(node)
+            if found is not None and abs(found - wanted) > abs(found):
+                raise InjectionError(
+                    f"the clock of {node} is recorded as off by {wanted:g} s, but it is off by {found:.3f} s"
+                )
+
+    async def _verify_cut(self) -> None:
+        expected = set() if self._degrading else self._between_running(self._links - self._cut)
+        crossed = await self._cross(expected | (self._links & self._cut), expected, ARRIVAL_SECONDS)
+        if leaking := crossed & self._cut:
+            raise InjectionError(f"a probe crossed {_describe(leaking)}, recorded as cut")
+        if blocked := self._between_running(expected - crossed):
+            raise InjectionError(f"no probe crossed {_describe(blocked)}, recorded as open")
+
+    async def _verify_shape(self, value: Mapping[str, Any]) -> None:
+        shape = values.shape_of(value)
+        links = self._links & (links_in(value, "links") or frozenset())
+        if not links or shape.protocol == "tcp" or values.repeats_of(value).flap_seconds:
+            return
+        assert self._probed is not None
+        loop = asyncio.get_running_loop()
+        needed = math.log(_FALSE_ALARM) / math.log1p(-shape.lost) if 0 < shape.lost < 1 else 1
+        count = math.ceil(needed / len(links))
+        loses = shape.lost > 0 and count <= PROBES_MAX
+        count = count if loses else 1
+        token, began = self._new_token(), loop.time()
+        await self._probed.send_probes(token, links, count)
+        arrived = await self._probed.receive_probes(token)
+        if loses and all(arrived.get(link, 0) >= count for link in links) and not shape.twice:
+            raise InjectionError(
+                f"all {count * len(links)} probes crossed links recorded as losing {shape.lost:.0%}"
+            )
+        # The simulator's probes take no time.
+        if arrived and 0 < (loop.time() - began) * 1000 < shape.latency_ms / 2:
+            raise InjectionError(
+                f"a probe crossed {_describe(arrived.keys())} sooner than its {shape.latency_ms:g} ms"
+            )
+
+    async def _cross(self, links: Set[Link], expected: Set[Link], seconds: float) -> set[Link]:
+        """Return the links that a probe crosses. Probe again until the expected ones are among them."""
+        crossed: set[Link] = set()
+        if not links:
+            return crossed
+        assert self._probed is not None
+        loop = asyncio.get_running_loop()
+        token, deadline = self._new_token(), loop.time() + seconds
+        while True:
+            is_last = loop.time() >= deadline
+            await self._probed.send_probes(token, links - crossed, 1)
+            crossed.update(await self._probed.receive_probes(token))
+            if is_last or not self._between_running(expected - crossed):
+                return crossed
+            await asyncio.sleep(_RETRY_SECONDS)
+
+    def _between_running(self, links: Set[Link]) -> set[Link]:
+        """A node without power neither sends nor receives."""
+        return {link for link in links if all(map(self._cluster.running, link))}
+
+    def _new_token(self) -> str:
+        self._checks += 1
+        return str(self._checks)
+
+
+def _describe(links: Collection[Link]) -> str:
+    sender, receiver = min(links)
+    more = f" and {len(links) - 1} more" if len(links) > 1 else ""
+    return f"the link from {sender} to {receiver}{more}"

@@ -1,0 +1,141 @@
+"""Performs the nemesis's operations for a run, and adds what the run observed to their completions."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import msgspec
+
+from splitbrain.harness.faults.kinds import KINDS, kind_of
+from splitbrain.harness.faults.timeline import (
+    PLANNED,
+    effective_faults,
+    faults,
+    is_fault,
+    is_start,
+    kind_name,
+)
+from splitbrain.harness.generator import Operation
+from splitbrain.harness.history import History, Op
+from splitbrain.harness.run.audit import Audit
+from splitbrain.harness.run.interpreter import FailedFault
+from splitbrain.harness.run.leaders import Leaders
+from splitbrain.harness.systems.lookups import Lookup
+from splitbrain.harness.test import Environment, Package
+from splitbrain.harness.worlds import InjectionError
+from splitbrain.harness.worlds.instants import VirtualTime
+
+
+class Injector:
+    """Injects the faults of one run, verifies them, and knows which kinds have taken effect."""
+
+    def __init__(
+        self,
+        package: Package,
+        environment: Environment,
+        now: Callable[[], int],
+        on_bug: Callable[[str], None],
+    ) -> None:
+        self._package = package
+        self._environment = environment
+        self._leaders = Leaders(environment.system, environment.cluster, environment.options, now, on_bug)
+        self._audit = Audit(environment.cluster)
+        self._events: list[Op] = []
+        self._began = 0.0
+        self._repeating: asyncio.Task[None] | None = None
+
+    async def prepare(self) -> None:
+        """Call it before the first operation."""
+        if any(KINDS[name].affects_only_links for name in self._package.kinds & KINDS.keys()):
+            await self._audit.calibrate()
+
+    async def inject(self, operation: Operation, timeout: float) -> Any:
+        """Return the value of the operation's completion. Raises InjectionError."""
+        self._environment.plans.clear()
+        self._began = asyncio.get_running_loop().time()
+        try:
+            async with asyncio.timeout(timeout) as limit:
+                value = await self._package.nemesis.invoke(self._environment, operation)
+                if is_fault(operation.f) and isinstance(value, dict):
+                    value = {**value, **await self._observe(operation.f, value)}
+        except TimeoutError as error:
+            if not limit.expired():  # a command on a node has a timeout and a message of its own
+                raise InjectionError(str(error) or "a part of it was not done in time") from error
+            raise InjectionError(f"not done within {timeout:g} s") from None
+        if is_start(operation.f):
+            self._leaders.began(kind_name(operation.f))
+        elif is_fault(operation.f):
+            self._leaders.ended(kind_name(operation.f))
+            if isinstance(value, dict) and (changes := self._leaders.news()):
+                return {**value, "leaders": changes}
+        return value
+
+    async def _observe(self, f: str, value: dict[str, Any]) -> dict[str, Any]:
+        """Verify the fault, and return the fields that the run adds to its value."""
+        cluster = self._environment.cluster
+        started = {*self._environment.started}
+        self._environment.started.clear()
+        if not is_start(f) and kind_of(kind_name(f)).stop_starts != "none":
+            started -= {*value.get("nodes", ())}
+        acted = asyncio.get_running_loop().time()
+        try:
+            unverified = await self._audit.verify(f, value)
+        except InjectionError as error:
+            self._environment.plans[:] = [(self._began if "deposed" in value else acted, f, value)]
+            raise FailedFault(str(error), self._progress()) from error
+        observed = {
+            "restarted": [node for node in cluster.nodes if node in started and cluster.running(node)],
+            "lookups": self._environment.lookups.take(),
+            "unverified": unverified,
+        }
+        return {name: found for name, found in observed.items() if found}
+
+    def note(self, event: Op) -> None:
+        """Take note of an event of the nemesis."""
+        self._events.append(msgspec.structs.replace(event, index=len(self._events)))
+
+    def unfinished(self) -> Operation | None:
+        """Return the operation under way, if there is one, with what it has done so far as the value."""
+        if len(self._events) % 2 == 0:
+            return None
+        return Operation(self._events[-1].f, self._progress())
+
+    def _progress(self) -> dict[str, Any]:
+        """Return what a scenario needs to repeat the operation under way."""
+        plans = [[round(at - self._began, 9), f, value] for at, f, value in self._environment.plans]
+        return {PLANNED: plans, "lookups": self._environment.lookups.take()}
+
+    def repeat(self, lookups: Sequence[Lookup]) -> None:
+        """Begin to send a script's requests for the leader. They matter only in virtual time."""
+        environment = self._environment
+        if lookups and isinstance(asyncio.get_running_loop(), VirtualTime):
+            self._repeating = asyncio.create_task(
+                environment.lookups.repeat(
+                    lookups, environment.system, environment.cluster, environment.options
+                )
+            )
+
+    def lacking(self) -> list[str]:
+        """Return a kind of fault for each request that no fault has met yet, and that another draw may meet.
+
+        Call it after the heal, when the outcome of every fault is known.
+        """
+        history = History(list(self._events))
+        effective = {fault.kind for fault in effective_faults(history)}
+        # A disk that the system does not use stays unused.
+        futile = {
+            one.kind for one in faults(history) if isinstance(one.value, dict) and "unwritten" in one.value
+        }
+        candidates = (
+            kinds & self._package.spare.keys() - futile
+            for kinds in self._package.asked
+            if not kinds & effective
+        )
+        return [min(kinds) for kinds in candidates if kinds]
+
+    def close(self) -> None:
+        self._leaders.close()
+        if self._repeating is not None:
+            self._repeating.cancel()

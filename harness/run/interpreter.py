@@ -1,0 +1,503 @@
+"""Drives a generator: asks it for operations, has workers perform them, tells it what happened.
+
+Rules
+-----
+1. Every thread performs one operation at a time; its invocation is recorded before the client is asked, and
+   its completion when the answer is in. One event loop does it all, so the record's order is the real one.
+2. How an operation ends is decided here alone (`_perform`): returned is `ok`, `Refused` is `fail`, a client
+   that could not be opened is `fail`, and everything else, the timeout too, is `info`.
+3. After an `info`, a thread goes on as process + concurrency, with a new client of the same node.
+4. An exception that no client should raise is `info` and a problem of the run.
+5. A thread does not wait for an answer that stays away: after `PATIENCE` it goes on as process + concurrency,
+   with a new client. The operation goes on, too, under its old process, and ends as it would have ended: a
+   system that is slow loses nothing by it.
+6. In virtual time, operations begin one by one, each when nothing else is left to do in its instant
+   (`harness.worlds.instants`). Clients and the nemesis never begin one in the same nanosecond. So the times of the
+   invocations determine the order of all events, and a scenario repeats its run exactly.
+
+Theory of operation
+-------------------
+`_pump` asks the generator until it has nothing for now; it runs after every completion and when the time of
+the next operation has come. A worker is a task that waits for its next operation, so the price of an
+operation is two wake-ups. A worker that is overdue gets a successor, and ends with its operation. This is
+`jepsen.generator.interpreter`, with tasks for threads, and with successors: there, clients that hang on a
+leader that was cut off test nothing until their time-out, which is longer than many faults.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Sequence
+from random import Random
+from typing import Any, Protocol
+
+import msgspec
+
+from splitbrain.harness.errors import raised
+from splitbrain.harness.generator import (
+    PENDING,
+    Context,
+    Generator,
+    Operation,
+    Source,
+    Thread,
+    lift,
+    validate,
+)
+from splitbrain.harness.generator.core import EXHAUSTED
+from splitbrain.harness.history import NEMESIS, Op, OpType
+from splitbrain.harness.run.recorder import Recorder, Unrecordable
+from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
+from splitbrain.harness.worlds import InjectionError, SetupError
+from splitbrain.harness.worlds.attempts import ATTEMPT, Attempt
+from splitbrain.harness.worlds.instants import VirtualTime, await_idle
+
+PATIENCE = 1.0
+"""Seconds that a thread waits for an answer, on top of what the operation itself asks the system to wait. An
+answer comes far sooner from any system that is well, and an election takes longer in most."""
+
+_PENDING_POLL = 0.005
+"""Seconds until a pending generator is asked again though nothing happened: it may wait for anything."""
+
+_CLOSE_TIMEOUT = 1.0
+
+_log = logging.getLogger("splitbrain.harness.run.loop")
+
+
+_End = tuple[OpType, Any, str | None]
+"""How an operation ended: type, value and error of its completion."""
+
+
+class FailedFault(InjectionError):
+    """A fault that was begun and then failed. `value` is recorded as the value of its completion."""
+
+    def __init__(self, message: str, value: Any) -> None:
+        super().__init__(message)
+        self.value = value
+
+
+class Client(Protocol):
+    """One thread's connection to one node, for one workload."""
+
+    async def invoke(self, operation: Operation) -> Any:
+        """Do it, and return the value of the `ok` event (of a write: what was written); as a
+        `harness.history.Versioned` where the system tells the version as well.
+
+        Raises `harness.systems.clients.Refused` if it has definitely not happened (a cas whose old value was
+        another, too: its `fail`), `Indeterminate` if that is not known. Anything else is a bug in the
+        client: it becomes `info`, and the run is not green. The run loop bounds the time it takes
+        by cancelling it.
+        """
+        ...
+
+    async def close(self) -> None: ...
+
+
+class Interpreter:
+    """The workers of one run. `run` may be called several times: threads, processes and clients live on."""
+
+    def __init__(
+        self,
+        *,
+        concurrency: int,
+        seed: int,
+        operation_timeout: float,
+        waits: Callable[[Operation], float],
+        recorder: Recorder,
+        node: Callable[[int], str],
+        open_client: Callable[[str], Awaitable[Client]],
+        nemesis: Callable[[Operation], Awaitable[Any]],
+        on_bug: Callable[[str], None],
+        on_injection_failure: Callable[[str], None],
+    ) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._virtual = self._loop if isinstance(self._loop, VirtualTime) else None
+        self._acted = {True: -1, False: -1}
+        """When the nemesis (True) and the clients (False) last acted."""
+        self._context = Context.initial(concurrency, seed)
+        self._seed = seed
+        self._everyone = self._context.threads
+        self._operation_timeout = operation_timeout
+        self._waits = waits
+        self._recorder = recorder
+        self._nodes = [node(thread) for thread in range(concurrency)]
+        self._open_client = open_client
+        self._nemesis = nemesis
+        self._on_bug = on_bug
+        self._on_injection_failure = on_injection_failure
+        self._closing: set[asyncio.Task[None]] = set()
+        self._mail: dict[Thread, asyncio.Future[Operation]] = {}
+        self._workers: dict[asyncio.Task[None], None] = {}
+        """In the order in which they were hired: a simulated run ends in the same order each time."""
+        self._overdue: set[int | str] = set()
+        """Processes whose operations go on though their threads do not wait for them any more."""
+        self._sleeps: dict[Thread, asyncio.TimerHandle] = {}
+        # Of the `run` under way:
+        self._generator: Generator = EXHAUSTED
+        self._deadline: int | None = None
+        self._stop_when: Callable[[Op], bool] | None = None
+        self._awaited = self._everyone
+        self._await_clients = True
+        self._patient = False
+        self._ending = True
+        self._finished: asyncio.Future[None] | None = None
+        self._timer: asyncio.Handle | None = None
+        self._pump_soon = False
+
+    async def run(
+        self,
+        source: Source,
+        *,
+        purpose: str = "",
+        deadline: int | None = None,
+        stop_when: Callable[[Op], bool] | None = None,
+        await_clients: bool = True,
+        patient: bool = False,
+    ) -> Generator:
+        """Drive the source until it is exhausted, `deadline` (ns of the recorder's clock) has come,
+        `stop_when` took a completion, or `stop` was called; and everything begun has ended (but for what
+        clients do, if not `await_clients`).
+
+        Returns what is left of the source, to go on with. Raises what the generator raised. What it draws
+        beyond its own streams depends on `purpose`, and not on what others drew before.
+
+        `patient`: threads wait for their answers as long as an operation may take. For large reads, which
+        would only get slower if each was begun several times.
+        """
+        assert self._finished is None, "one run at a time"
+        if not self._workers:
+            names: list[Thread] = [*range(len(self._nodes)), NEMESIS]
+            self._mail = {name: self._loop.create_future() for name in names}
+            for name in names:
+                self._hire(name)
+        self._context = self._context.using(Random(f"{self._seed}/{purpose}"))
+        self._generator = validate(lift(source))
+        self._deadline, self._stop_when, self._ending = deadline, stop_when, False
+        self._awaited = self._everyone if await_clients else self._context.nemesis_mask
+        self._await_clients, self._patient = await_clients, patient
+        self._finished = self._loop.create_future()
+        try:
+            if self._virtual is None:
+                self._pump()
+            else:
+                self._schedule_pump()
+            await self._finished
+            await await_idle()
+            return self._generator
+        finally:
+            self._finished = None
+            self._ending = True
+            self._cancel_timer()
+
+    def add_threads(self, nodes: Sequence[str]) -> None:
+        """Add a thread for each of these nodes. Call it between two runs, while no operation is under way.
+
+        A thread is its process modulo the number of threads, so every thread continues as a new process.
+        """
+        old = self._context
+        assert self._finished is None and old.free == old.threads and not self._overdue
+        first = len(self._nodes)
+        self._nodes += nodes
+        new = Context.initial(len(self._nodes), self._seed)
+        highest = max(process for process in old.processes if isinstance(process, int))
+        base = (highest // new.concurrency + 1) * new.concurrency
+        self._context = msgspec.structs.replace(
+            new, processes=(*range(base, base + new.concurrency), NEMESIS)
+        )
+        self._everyone = new.threads
+        for thread in range(first, new.concurrency):
+            self._mail[thread] = self._loop.create_future()
+            self._hire(thread)
+
+    def stop(self) -> None:
+        """Let the `run` under way begin nothing more."""
+        self._end()
+
+    def extend(self, nanoseconds: int) -> None:
+        """Let the `run` under way go on for so much longer than its deadline."""
+        if self._deadline is not None:
+            self._deadline += nanoseconds
+
+    def fail(self, error: BaseException) -> None:
+        """Have the `run` under way raise this."""
+        self._ending = True
+        if self._finished is not None and not self._finished.done():
+            self._finished.set_exception(error)
+
+    async def close(self) -> None:
+        """End the workers, whatever they do, and close all clients."""
+        for handle in self._sleeps.values():
+            handle.cancel()
+        for worker in self._workers:
+            worker.cancel()
+        await asyncio.gather(*self._workers, return_exceptions=True)
+        if self._closing:
+            await asyncio.wait(self._closing)
+
+    # --- Asking the generator --------------------------------------------------------------------------
+
+    def _pump(self) -> None:
+        """Begin everything that is due."""
+        self._pump_soon = False
+        self._cancel_timer()
+        try:
+            while not self._ending:
+                now = self._recorder.now()
+                if self._deadline is not None and now >= self._deadline:
+                    self._end()
+                    return
+                context = self._context = self._context.at(now)
+                step = self._generator.op(context)
+                if step is None:
+                    self._end()
+                    return
+                if step is PENDING:
+                    self._wake_at(now + int(_PENDING_POLL * 1e9), now)
+                    return
+                assert isinstance(step, tuple)
+                operation, generator = step
+                assert operation.time is not None
+                if operation.time > now:
+                    self._wake_at(operation.time, now)
+                    return
+                if self._virtual is not None and self._acted[operation.process != NEMESIS] == now:
+                    self._wake_at(now + 1, now)
+                    return
+                self._generator = generator
+                self._begin(operation)
+                if self._virtual is not None:
+                    self._schedule_pump()
+                    return
+        except Exception as error:  # the generator's, or the recorder's: whoever awaits `run` gets it
+            self.fail(error)
+
+    def _schedule_pump(self) -> None:
+        if not self._pump_soon:
+            self._pump_soon = True
+            if self._virtual is None:
+                self._loop.call_soon(self._pump)
+            else:
+                self._virtual.call_when_idle(self._pump)
+
+    def _wake_at(self, time: int, now: int) -> None:
+        if self._deadline is not None and time > self._deadline:
+            time = self._deadline
+        wake = self._pump if self._virtual is None else self._schedule_pump
+        self._timer = self._loop.call_later((time - now) / 1e9, wake)
+
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    def _begin(self, operation: Operation) -> None:
+        process = operation.process
+        assert process is not None
+        thread = self._context.thread(process)
+        if operation.kind == "invoke":
+            node = None if isinstance(thread, str) else self._nodes[thread]
+            kind: OpType = "info" if isinstance(thread, str) else "invoke"
+            # May raise, and then nothing has begun.
+            event = self._recorder.record(
+                kind, process, operation.f, operation.key, operation.value, None, node
+            )
+            self._acted[process == NEMESIS] = event.time
+            self._context = self._context.busy(thread)
+            self._mail[thread].set_result(operation)
+            self._generator = self._generator.update(self._context, event)
+            return
+        self._context = self._context.busy(thread)
+        if operation.kind == "log":
+            _log.info("%s", operation.value)
+        seconds = operation.value / 1e9 if operation.kind == "sleep" else 0.0
+        self._sleeps[thread] = self._loop.call_later(seconds, self._wake, thread)
+
+    def _wake(self, thread: Thread) -> None:
+        """A sleeping thread is free again."""
+        self._sleeps.pop(thread).cancel()
+        self._context = self._context.freed(thread)
+        self._freed()
+
+    def _complete(
+        self, thread: Thread, operation: Operation, kind: OpType, value: Any, error: str | None
+    ) -> Op:
+        process = operation.process
+        assert process is not None
+        node = None if isinstance(thread, str) else self._nodes[thread]
+        # May raise, and then nothing has ended.
+        event = self._recorder.record(kind, process, operation.f, operation.key, value, error, node)
+        if process == NEMESIS:
+            self._acted[True] = event.time
+        context = self._context.at(event.time)
+        if process in self._overdue:
+            self._overdue.remove(process)
+        else:
+            context = context.freed(thread)
+            if kind == "info":
+                context = context.crashed(thread)
+        self._context = context
+        try:
+            self._generator = self._generator.update(context, event)
+            # Asked of every completion, also of those that come when nothing is begun any more.
+            if self._stop_when is not None and self._stop_when(event) and not self._ending:
+                self._end()
+        except Exception as failure:  # as in `_pump`
+            self.fail(failure)
+        self._freed()
+        return event
+
+    def _freed(self) -> None:
+        """Go on after a thread has become free."""
+        if self._ending:
+            self._finish_if_idle()
+        else:
+            self._schedule_pump()
+
+    def _end(self) -> None:
+        """Begin nothing more; finished once nothing is under way."""
+        self._ending = True
+        self._cancel_timer()
+        for thread in list(self._sleeps):
+            self._wake(thread)
+        self._finish_if_idle()
+
+    def _finish_if_idle(self) -> None:
+        idle = not self._awaited & ~self._context.free and not (self._await_clients and self._overdue)
+        if idle and self._finished is not None and not self._finished.done():
+            self._finished.set_result(None)
+
+    # --- Performing operations -------------------------------------------------------------------------
+
+    def _hire(self, thread: Thread) -> None:
+        """Have a new worker do what comes for the thread."""
+        work = self._do_damage() if isinstance(thread, str) else self._work(thread)
+        worker = asyncio.create_task(work, name=f"worker {thread}")
+        self._workers[worker] = None
+        worker.add_done_callback(self._workers.pop)
+
+    async def _next(self, thread: Thread) -> Operation:
+        operation = await self._mail[thread]
+        self._mail[thread] = self._loop.create_future()
+        return operation
+
+    async def _do_damage(self) -> None:
+        """The nemesis's life."""
+        try:
+            while True:
+                operation = await self._next(NEMESIS)
+                self._end_operation(NEMESIS, operation, await self._inject(operation))
+        except Exception as failure:  # nothing may end a worker silently: whoever awaits `run` gets it
+            self.fail(failure)
+
+    async def _work(self, thread: int) -> None:
+        """One thread's life, until an operation is overdue and another worker takes the thread over."""
+        client: Client | None = None
+        patience: asyncio.TimerHandle | None = None
+        try:
+            while True:
+                operation = await self._next(thread)
+                seconds = PATIENCE + self._waits(operation)
+                patience = self._loop.call_later(seconds, self._take_over, thread, operation)
+                why, usable, attempt = None, True, Attempt()
+                if client is None:
+                    client, why = await self._open(thread)
+                if client is None:
+                    ended: _End = "fail", operation.value, why
+                else:
+                    ATTEMPT.set(attempt)
+                    ended, usable = await self._perform(thread, client, operation)
+                patience.cancel()
+                overdue = operation.process in self._overdue
+                if client is not None and (not usable or overdue):
+                    self._discard(thread, client)
+                    client = None
+                attempt.complete(self._end_operation(thread, operation, ended))
+                if overdue:
+                    return
+        except Exception as failure:  # as above
+            self.fail(failure)
+        finally:
+            if patience is not None:
+                patience.cancel()
+            if client is not None:
+                self._discard(thread, client)
+
+    def _take_over(self, thread: int, operation: Operation) -> None:
+        """Let the thread go on without waiting for the operation any longer."""
+        if self._patient:
+            return
+        assert operation.process is not None
+        self._overdue.add(operation.process)
+        self._context = self._context.crashed(thread).freed(thread)
+        self._hire(thread)
+        self._freed()
+
+    def _end_operation(self, thread: Thread, operation: Operation, ended: _End) -> Op:
+        try:
+            return self._complete(thread, operation, *ended)
+        except Unrecordable as bug:
+            self._on_bug(str(bug))
+            return self._complete(thread, operation, "info", operation.value, f"cannot be recorded: {bug}")
+
+    async def _perform(self, thread: int, client: Client, operation: Operation) -> tuple[_End, bool]:
+        """How it ended, and whether the client can go on."""
+        try:
+            async with asyncio.timeout(self._operation_timeout):
+                return ("ok", await client.invoke(operation), None), True
+        except Refused as refusal:
+            ended: _End = "fail", operation.value, str(refusal) or "refused"
+            return ended, not isinstance(refusal, Disconnected)
+        except Indeterminate as doubt:
+            return ("info", operation.value, str(doubt) or "indeterminate"), False
+        except TimeoutError:
+            return ("info", operation.value, f"no answer within {self._operation_timeout:g} s"), False
+        except SetupError as mistake:  # it says itself what to mend
+            self._on_bug(str(mistake))
+            return ("info", operation.value, str(mistake)), False
+        except Exception as bug:  # a client's bug must not look like the system's fault, nor like nothing
+            self._on_bug(f"client of {self._nodes[thread]}, {operation.f}: {raised(bug)}")
+            return ("info", operation.value, f"bug in the client: {type(bug).__name__}: {bug}"), False
+
+    async def _open(self, thread: int) -> tuple[Client | None, str | None]:
+        """A client for the thread, or why there is none. Nothing was sent then."""
+        node = self._nodes[thread]
+        try:
+            async with asyncio.timeout(self._operation_timeout):
+                return await self._open_client(node), None
+        except TimeoutError as error:
+            return None, f"no client: {error}" if str(
+                error
+            ) else f"no client within {self._operation_timeout:g} s"
+        except (Refused, Indeterminate, OSError) as error:
+            return None, f"no client: {str(error) or type(error).__name__}"
+        except Exception as bug:  # as in `_perform`
+            self._on_bug(f"opening a client of {node}: {raised(bug)}")
+            return None, f"no client: bug: {type(bug).__name__}: {bug}"
+
+    async def _inject(self, operation: Operation) -> _End:
+        value = operation.value
+        try:
+            return "info", await self._nemesis(operation), None
+        except InjectionError as failure:
+            value = failure.value if isinstance(failure, FailedFault) else value
+            error = f"{operation.f}: {failure}"
+        except Exception as bug:  # a fault that did not happen must end the run, whatever the reason
+            error = f"nemesis, {operation.f}: {raised(bug)}"
+        self._on_injection_failure(error)
+        return "info", value, error
+
+    def _discard(self, thread: int, client: Client) -> None:
+        """Close the thread's client without waiting for it."""
+        task = asyncio.create_task(self._close(client, self._nodes[thread]))
+        self._closing.add(task)
+        task.add_done_callback(self._closing.discard)
+
+    async def _close(self, client: Client, node: str) -> None:
+        try:
+            async with asyncio.timeout(_CLOSE_TIMEOUT):
+                await client.close()
+        except OSError:
+            pass  # it was broken already, or the node is cut off: closing changes nothing for the history
+        except Exception as bug:  # as in `_perform`
+            self._on_bug(f"closing a client of {node}: {raised(bug)}")

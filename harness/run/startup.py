@@ -1,0 +1,82 @@
+"""From an empty cluster to a system that serves.
+
+An adapter's mistake ends the run before it begins, in a sentence that says where it is and what to do: the
+same mistake in the middle of a run would come with every operation, and the run would be worth nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+
+from splitbrain.harness.errors import raised
+from splitbrain.harness.systems import Options, RejectsProbes, System, await_nodes
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.test import Test
+from splitbrain.harness.worlds import Adopted, Cluster, InjectionError, SetupError
+
+READY_TIMEOUT = 60.0
+"""Seconds within which the system must serve."""
+
+
+async def bring_up(test: Test, cluster: Cluster) -> None:
+    """Install, start and form the system, unless it was there before, and return once every node serves a
+    client. Raises SetupError."""
+    system, options = test.system, test.options
+    if distances := options.distances():
+        await cluster.shape(distances)
+    if not isinstance(cluster, Adopted):
+        await _set_up(system, cluster, options)
+    await _take(system, "await_ready", cluster, options, READY_TIMEOUT)
+    began = asyncio.get_running_loop().time()
+    await await_nodes(cluster, READY_TIMEOUT, lambda node: _not_serving(test, cluster, node, began))
+
+
+async def _set_up(system: System, cluster: Cluster, options: Options) -> None:
+    for step in ("install", "start"):
+        await asyncio.gather(*(_take(system, step, cluster, options, node) for node in cluster.nodes))
+    await _take(system, "form", cluster, options)
+
+
+async def _take(system: System, step: str, *given: object) -> None:
+    """Have the adapter take the step. Raises SetupError for whatever is wrong with it."""
+    method = getattr(system, step)
+    try:
+        inspect.signature(method).bind(*given)
+    except TypeError as error:
+        wanted = ", ".join(inspect.signature(getattr(System, step)).parameters)
+        raise SetupError(f"the system's `{step}` must take ({wanted}): {error}") from error
+    try:
+        work = method(*given)
+        if not inspect.isawaitable(work):
+            raise SetupError(f"the system's `{step}` is not `async def`")
+        await work
+    except (SetupError, InjectionError):
+        raise
+    except Exception as error:
+        raise SetupError(f"the system's `{step}` failed: {raised(error)}") from error
+
+
+async def _not_serving(test: Test, cluster: Cluster, node: str, began: float) -> str:
+    """Have a client of the node do what changes nothing. Raises what `await_nodes` waits for the end of."""
+    operation = test.workload.probe()
+    try:
+        client = await test.workload.open(test, cluster, node)
+        try:
+            await client.invoke(operation)
+        finally:
+            await client.close()
+    except (Refused, Indeterminate) as error:
+        system, waited = test.system, asyncio.get_running_loop().time() - began
+        if not (
+            isinstance(system, RejectsProbes) and system.is_serving_despite(str(error), starting_for=waited)
+        ):
+            raise
+    except (SetupError, InjectionError, OSError):
+        raise
+    except Exception as error:
+        raise SetupError(
+            f"a client of {node} failed at `{operation.f}`: {raised(error)}. A client must raise Refused if "
+            "the operation did not happen, and Indeterminate for any other error"
+        ) from error
+    return ""

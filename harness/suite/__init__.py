@@ -1,0 +1,1 @@
+"""Runs and nights as pytest tests."""

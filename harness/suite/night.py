@@ -1,0 +1,112 @@
+"""A night as tests, for `pytest harness/ --nightly`: each waits until the night is done with its entry."""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from pathlib import Path
+from typing import NoReturn
+
+import pytest
+
+from splitbrain.harness import store
+from splitbrain.harness.cli.night import planned
+from splitbrain.harness.night.process import ThisMachine
+from splitbrain.harness.night.scheduler import Conductor
+from splitbrain.harness.options import value
+from splitbrain.harness.store import StoreError
+from splitbrain.harness.store import night as record
+from splitbrain.harness.store.night import EntryRecord
+from splitbrain.harness.suite.run import explain, tell
+
+
+class Night:
+    """The night of a session. It begins with its first test, and has nothing but what was selected."""
+
+    def __init__(self, config: pytest.Config) -> None:
+        """Raises PlanError."""
+        path = value(config.option, "plan")
+        self.root = Path(value(config.option, "store"))
+        self._record = planned(config.option, None if path is None else Path(path))
+        self.tests = {_id(entry): entry for entry in self._record.entries}
+        """In the order of the plan."""
+        self._keeper: record.Keeper | None = None
+        self._finished: Generator[EntryRecord, None, None] | None = None
+        self._over: dict[tuple[str, ...], EntryRecord] = {}
+
+    def header(self) -> list[str]:
+        """What is told before anything runs."""
+        minutes = self._record.budget_seconds / 60
+        return [
+            f"splitbrain: a night of {len(self.tests)} runs, {minutes:.0f} minutes at most, side by side; "
+            f"results in {self.root.resolve()}"
+        ]
+
+    def wait(self, entry: EntryRecord, session: pytest.Session) -> EntryRecord:
+        """Go on with the night until it is done with the entry. Raises StoreError."""
+        if self._finished is None:
+            selected = [getattr(item, "callspec", None) for item in session.items]
+            ids = {one for spec in selected if spec is not None for one in spec.params.values()}
+            self._record.entries = [one for name, one in self.tests.items() if name in ids]
+            self._keeper = record.create(self.root, self._record)
+            self._finished = Conductor(self._keeper, self.root, ThisMachine()).finished()
+        assert self._finished is not None
+        while entry.key not in self._over:
+            done = next(self._finished)
+            self._over[done.key] = done
+        return self._over[entry.key]
+
+    def close(self) -> None:
+        """End what goes on."""
+        if self._finished is not None:
+            if all(entry.state not in ("planned", "running") for entry in self._record.entries):
+                next(self._finished, None)  # it was the last one: the night is over
+            self._finished.close()
+        if self._keeper is not None:
+            self._keeper.close()
+
+
+class Planned:
+    """One entry of the night as a test."""
+
+    def __init__(self, night: Night, name: str, request: pytest.FixtureRequest) -> None:
+        self._night = night
+        self._name = name
+        self._request = request
+
+    def keep(self) -> None:
+        """Wait for what comes of it, and fail the test unless every promise was kept."""
+        planned = self._night.tests[self._name]
+        if planned.state == "skipped":
+            pytest.skip(f"skipped: {planned.reason}")
+        try:
+            entry = self._night.wait(planned, self._request.session)
+        except StoreError as error:
+            pytest.exit(str(error), returncode=store.EXIT_CODES["setup failed"])
+        if entry.state == "skipped":
+            pytest.skip(f"skipped: {entry.reason}")
+        telling = [run for run in entry.runs if run.folder and run.outcome == entry.outcome]
+        if entry.outcome is None or not telling:
+            pytest.fail(f"{self._name}: {entry.state}: {entry.reason}", pytrace=False)
+        directory = (self._night.root / str(telling[0].folder)).resolve()
+        tell(self._request.node.user_properties, self._name, directory, store.read_results(directory))
+        if entry.failures:
+            self._fail(entry, directory)
+        if entry.outcome != "valid":
+            pytest.xfail(entry.summary)
+
+    def _fail(self, entry: EntryRecord, directory: Path) -> NoReturn:
+        lines = [explain(store.read_test(directory), directory, store.read_results(directory))]
+        lines += [
+            f"the same again: {run.outcome}: {self._night.root / run.folder}"
+            for run in entry.runs
+            if run.folder and not directory.samefile(self._night.root / run.folder)
+        ]
+        if (directory / record.TEST).exists():
+            lines.append(f"small:  {directory / record.TEST}")
+        pytest.fail("\n".join(lines), pytrace=False)
+
+
+def _id(entry: EntryRecord) -> str:
+    others = (word.removeprefix("--") for word in entry.shown)
+    system = [entry.system] if entry.known else []
+    return "-".join([*system, entry.workload, entry.nemesis, entry.world, *others])

@@ -1,0 +1,171 @@
+"""One run as a test: told in plain words if it fails."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from splitbrain.harness.options import resolve, value
+
+if TYPE_CHECKING:
+    from splitbrain.harness.store import Results, TestRecord
+    from splitbrain.harness.test import Test
+
+OUTCOME = "splitbrain"
+"""The property of a test's report that tells name, outcome and, in lines, the figures of the run."""
+
+_LARGE_BYTES = 100_000_000
+_FAULTS_SHOWN = 4
+"""In the summary, of each run."""
+
+
+class Promise:
+    """One run that is to be done and judged."""
+
+    def __init__(
+        self,
+        config: pytest.Config,
+        record: TestRecord,
+        test: Test,
+        properties: list[tuple[str, object]],
+        soon: Sequence[str],
+    ) -> None:
+        self._config = config
+        self._properties = properties
+        """What comes along with the test's report, from whatever process."""
+        self._record = record
+        self._test = test
+        self._soon = soon
+        """The workloads of the runs that may follow: what judges them is compiled meanwhile."""
+
+    def keep(self) -> None:
+        """Do the run, and fail the test unless every promise was kept.
+
+        What was seen beyond the promise, and is allowed, is an expected failure: linearizability was never to
+        be had.
+        """
+        from splitbrain.harness import execution, store
+        from splitbrain.harness.run.recorder import Unwritable
+
+        try:
+            directory, results = self._run()
+        except execution.Missing as missing:
+            pytest.fail(f"{self._record.name}: setup failed: {missing}", pytrace=False)
+        except (store.StoreError, Unwritable) as error:
+            pytest.exit(str(error), returncode=store.EXIT_CODES["setup failed"])
+        tell(self._properties, self._record.name, directory, results)
+        if any(problem.kind == "interrupted" for problem in results.problems):
+            pytest.exit(f"interrupted; {self._record.name} so far: {results.outcome}, see {directory}")
+        if results.outcome == "allowed":
+            pytest.xfail(results.summary)
+        if results.outcome not in store.KEPT:
+            pytest.fail(explain(self._record, directory, results), pytrace=False)
+
+    def _run(self) -> tuple[Path, Results]:
+        """The whole run, its progress shown through pytest's capture."""
+        from splitbrain.harness.execution import execute
+
+        options = self._config.option
+        capture: Any = self._config.pluginmanager.getplugin("capturemanager")
+        with capture.global_and_fixture_disabled():
+            # Who keeps the cluster to look at it presses Enter to let it go.
+            capture.suspend_global_capture(in_=True)
+            sys.stdout.write("\n")
+            return execute(
+                self._record,
+                self._test,
+                resolve.world(options),
+                Path(value(options, "store")),
+                sys.stdout,
+                soon=self._soon,
+                stop_on_violation=self._record.stop_on_violation,
+            )
+
+
+def tell(properties: list[tuple[str, object]], name: str, directory: Path, results: Results) -> None:
+    """Say in the summary what came of a run."""
+    told = f"{results.operations:>7,} ops in {results.seconds:5.1f} s  {_report(directory)}"
+    allowed = [results.summary] if results.outcome == "allowed" else []
+    properties.append(
+        (
+            OUTCOME,
+            [
+                name,
+                results.outcome,
+                [told, *allowed, *_unexpected(results), *_faults(results), *_size(directory)],
+            ],
+        )
+    )
+
+
+def _report(directory: Path) -> Path:
+    """The page of a run, or its folder where there was no room for one."""
+    page = directory / "report.html"
+    return page if page.exists() else directory
+
+
+def explain(record: TestRecord, directory: Path, results: Results) -> str:
+    """A failed run in plain words."""
+    from splitbrain.harness.report.words import brief
+
+    lines = [f"{record.name}: {results.outcome}: {brief(results.summary, results.verdicts)}"]
+    again = ["", f"report: {_report(directory)}", f"again:  {shlex.join(record.command)}"]
+    if results.outcome == "setup failed" and not results.operations:  # checkers have nothing to add
+        return "\n".join(lines + again)
+    if (promise := _promise(directory)) is not None:
+        lines += ["", f"promise: {promise}"]
+    for verdict in results.verdicts:
+        if verdict.valid != "valid":
+            lines += ["", f"{verdict.checker}: {verdict.valid}: {brief(verdict.summary, [verdict])}"]
+            for evidence in verdict.evidence:
+                lines.append(f"  - {evidence.summary}")
+                if evidence.operations:
+                    lines.append(f"    operations {', '.join(map(str, evidence.operations))}")
+    lines += [f"problem: {problem.message}" for problem in results.problems]
+    lines += again
+    if results.outcome == "invalid" and (scenario := directory / "scenario.json").exists():
+        lines.append(f"shrink: {shlex.join(['splitbrain', 'shrink', str(scenario)])}")
+    return "\n".join(lines)
+
+
+def _promise(directory: Path) -> str | None:
+    """What the run was judged by, as far as it came to be written down."""
+    from splitbrain.harness import store
+
+    with suppress(store.StoreError, FileNotFoundError):
+        return store.read_test(directory).promise
+    return None
+
+
+def _unexpected(results: Results) -> list[str]:
+    """Events that a reader must know of, even if they do not change the outcome."""
+    lines = [problem.message for problem in results.problems if problem.kind in ("recovery", "crash")]
+    for verdict in results.verdicts:
+        lines += [str(verdict.details[name]) for name in ("moment", "untested") if name in verdict.details]
+        if idle := verdict.details.get("faults without effect"):
+            lines.append(f"{idle} of the faults had no effect")
+    return lines
+
+
+def _size(directory: Path) -> list[str]:
+    """A warning if the nodes left much data."""
+    with suppress(OSError):
+        size = sum(file.lstat().st_blocks * 512 for file in directory.glob("nodes/*/data/**/*"))
+        if size > _LARGE_BYTES:
+            return [f"the nodes' data takes {size / 1e6:,.0f} MB; `splitbrain clean` deletes old runs"]
+    return []
+
+
+def _faults(results: Results) -> list[str]:
+    """What was tested during each fault, a line each; of many the first few."""
+    from splitbrain.harness.report.words import fault_line, faults_of
+
+    faults = faults_of(results)
+    more = [f"and {len(faults) - _FAULTS_SHOWN} more faults: see the report"]
+    return [fault_line(fault) for fault in faults[:_FAULTS_SHOWN]] + more * (len(faults) > _FAULTS_SHOWN)

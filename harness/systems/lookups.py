@@ -1,0 +1,69 @@
+"""The requests for the leader with which the nemesis aims its faults.
+
+A scenario names each fault's nodes, so its replay needs no answer. But the system sees every request, and
+may draw a random number to serve it. In virtual time the requests are therefore recorded, and a replay sends
+them again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Annotated
+
+import msgspec
+
+from splitbrain.harness.systems import Options, System, who_leads
+from splitbrain.harness.worlds import Cluster
+from splitbrain.harness.worlds.instants import VirtualTime, await_idle
+
+_OWN_INSTANT_SECONDS = 2e-9
+"""A request begins this much after its cause, because a fault or a client may act in the instants before."""
+
+
+class Lookup(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """One request, written [at, node, timeout]."""
+
+    at: Annotated[float, msgspec.Meta(ge=0)]
+    node: str
+    """The first node of the datacenter whose leader is asked for."""
+    timeout: float | None = None
+    """Seconds after which the nemesis gave the request up, if it did."""
+
+
+class Lookups:
+    """Sends the requests of one run. `now` returns the run's time in nanoseconds."""
+
+    def __init__(self, now: Callable[[], int] = lambda: 0) -> None:
+        self._now = now
+        self._made: list[Lookup] = []
+
+    async def ask(self, system: System, cluster: Cluster, datacenter: Options) -> str | None:
+        if not isinstance(asyncio.get_running_loop(), VirtualTime):
+            return await who_leads(system, cluster, datacenter)
+        await asyncio.sleep(_OWN_INSTANT_SECONDS)
+        await await_idle()
+        began, place = self._now(), len(self._made)
+        self._made.append(Lookup(began / 1e9, datacenter.nodes[0]))
+        try:
+            return await who_leads(system, cluster, datacenter)
+        except asyncio.CancelledError:
+            self._made[place] = Lookup(began / 1e9, datacenter.nodes[0], (self._now() - began) / 1e9)
+            raise
+
+    def take(self) -> list[list[object]]:
+        """Return the requests since the last call, as JSON."""
+        made, self._made = self._made, []
+        return [[one.at, one.node, one.timeout] for one in made]
+
+    async def repeat(
+        self, recorded: Sequence[Lookup], system: System, cluster: Cluster, options: Options
+    ) -> None:
+        """Send the recorded requests at their times, and ignore the answers."""
+        for lookup in recorded:
+            await asyncio.sleep(lookup.at - self._now() / 1e9)
+            await await_idle()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(lookup.timeout):
+                    await who_leads(system, cluster, options.home(lookup.node))

@@ -1,0 +1,1 @@
+"""Capacity for parallel work: cores, memory and Dask workers."""
