@@ -14,9 +14,9 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests.mutants.document import IN_WHOLE_AGENTS, ON_REAL_PROCESSES, put, section
-from tests.mutants.grounds import Ground, System
-from tests.mutants.hunting import DRILLS, EQUIVALENT, MISSING, MUTANTS, Catch, Mutant, hunt
+from tests.support.mutants.document import IN_WHOLE_AGENTS, ON_REAL_PROCESSES, put, section
+from tests.support.mutants.grounds import Ground, System
+from tests.support.mutants.hunting import DRILLS, EQUIVALENT, MISSING, MUTANTS, Catch, Mutant, hunt
 
 DRILL_SEEDS = 10
 
@@ -30,7 +30,7 @@ The first tables cover **bare cores**, which run under faults in virtual time, w
 Every invariant is checked at every step (`impl/simulation/raft/invariants.py`,
 `impl/simulation/gossip/invariants.py`).
 
-- *Ground* is the set of faults (`tests/mutants/grounds.py`). A *drill* is a fixed situation that tests one
+- *Ground* is the set of faults (`tests/support/mutants/grounds.py`). A *drill* is a fixed situation that tests one
   step of the protocol, so its seeds give nearly the same result.
 - *First* is the first seed that finds the bug, counting from 0, and the processor time to get there.
 - *of 1,000* is the number of seeds per thousand that find it.

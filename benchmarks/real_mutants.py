@@ -20,8 +20,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from splitbrain.harness import store
-from tests.mutants import catalogue
-from tests.mutants.document import ON_REAL_PROCESSES, put
+from tests.support.mutants import catalogue
+from tests.support.mutants.document import ON_REAL_PROCESSES, put
 
 HEAD = """Here the same agents run as real processes (`netns`), under the faults of that world. All settings
 are defaults, except the number of nodes where given. *Runs* is the number of runs needed, up to three.
@@ -67,7 +67,7 @@ MUTANTS = (
     Mutant(57, "WatchesTooLate", "watch", "partition"),
     Mutant(61, "AppliesTransactionsInPart", "append", "partition"),
     Mutant(62, "AppliesByChance", "register", "partition"),
-    Mutant(79, "BelievesItsDisk", "tests.mutants.long_set:LongSet", "broken-disk:rotten,kill:all"),
+    Mutant(79, "BelievesItsDisk", "tests.support.mutants.long_set:LongSet", "broken-disk:rotten,kill:all"),
     Mutant(81, "ForgetsFolders", "set", "crash-point:writers", nodes=3),
     Mutant(82, "RenamesBeforeSyncing", "set", "power:all"),
     Mutant(85, "CallsFullDisksSuccess", "set", "broken-disk:all,power:all"),

@@ -2,10 +2,10 @@
 
     python -m benchmarks.simulated_mutants [--names A,B] [--seeds 200] [--runs 150] [--output docs/mutants.md]
 
-A row a mutant of `tests/mutants/catalogue.py`: how many seeds were tried until one found it, the
+A row a mutant of `tests/support/mutants/catalogue.py`: how many seeds were tried until one found it, the
 processor's seconds that took, what found it, and the size of the scenario once shrunk, with so many runs.
 Those in `KEPT` are shrunk with as many as `splitbrain shrink` takes, and written to
-`tests/mutants/found/`, where they are run again by tests. Without --names the table is written into its
+`tests/support/mutants/found/`, where they are run again by tests. Without --names the table is written into its
 section of the document. To be run in the repository's root.
 """
 
@@ -19,10 +19,10 @@ from time import process_time
 from splitbrain.harness.simulation.scenario import encode
 from splitbrain.harness.simulation.shrink import RUNS_MAX, shrink
 from splitbrain.harness.simulation.sweep import Seed, run_seed
-from tests.mutants.catalogue import KEPT, MISSED, MUTANTS, Mutant
-from tests.mutants.document import IN_WHOLE_AGENTS, put
+from tests.support.mutants.catalogue import KEPT, MISSED, MUTANTS, Mutant
+from tests.support.mutants.document import IN_WHOLE_AGENTS, put
 
-FOUND = Path("tests/mutants/found")
+FOUND = Path("tests/support/mutants/found")
 
 HEAD = """Here the same bugs run in the simulator in complete agents, with shell, disk, network and clients. A
 run is about fifteen seconds of a workload under faults. Either a core invariant or a history checker finds
@@ -30,7 +30,7 @@ the bug. Bugs without a number are additions to the numbered list.
 
 - *Seeds* is the number of seeds tried, starting at 0, until one found the bug. *Time* is processor time.
 - *Shrunk to* is the result of `splitbrain shrink` in at most {runs} runs. Bugs 4, 15 and 16 were shrunk for
-  longer; their scenarios are in `tests/mutants/found/`.
+  longer; their scenarios are in `tests/support/mutants/found/`.
 
 Written by `python -m benchmarks.simulated_mutants`.
 """

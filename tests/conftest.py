@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests import privileges
+from tests.support import privileges
 
 HERE = Path(__file__).parent
 

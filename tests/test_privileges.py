@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 from splitbrain import ROOT
-from tests import privileges
+from tests.support import privileges
 
 TESTS = """
 import os, pytest

@@ -1,6 +1,6 @@
 """Figures as BokehJS reads them.
 
-Bokeh's Python models say the same and check it (`tests/report/test_figures.py` has them do so). But to import
+Bokeh's Python models say the same and check it (`tests/harness/report/test_figures.py` has them do so). But to import
 them takes longer than many a run, and to make them as long again.
 """
 

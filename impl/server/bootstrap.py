@@ -4,7 +4,7 @@
 proposes; so many others have to promise that they take part in nothing earlier, and then to accept; both are
 on disk before they are said. Any two groups of so many servers have a member in common, as long as fewer than
 twice as many ever start, and it is that member who passes on what may have been decided: there is never a
-second first configuration (`tests/server/test_bootstrap.py`). An emptied disk makes another server.
+second first configuration (`tests/impl/server/test_bootstrap.py`). An emptied disk makes another server.
 
 Where more start, two clusters can arise. Each has an id, and takes no server of the other (`membership`).
 

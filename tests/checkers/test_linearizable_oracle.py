@@ -21,7 +21,8 @@ from splitbrain.checkers.linearizability._versioned import UNDECIDED, versions_o
 from splitbrain.checkers.linearizability._zones import SOUND, restrict, zones_of
 from splitbrain.checkers.linearizability.linearizable import Linearizable, register_problem
 from splitbrain.harness.history import History, Op, OpType
-from tests.checkers.oracle import (
+from tests.checkers.steps import Choices, choices
+from tests.support.oracle import (
     Simulated,
     at_their_word,
     registers_are_linearizable,
@@ -30,7 +31,6 @@ from tests.checkers.oracle import (
     versioned_are_linearizable,
     without_the_accused,
 )
-from tests.checkers.steps import Choices, choices
 
 NIGHTLY = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
 EXHAUSTIVE = settings(

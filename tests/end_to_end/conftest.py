@@ -14,8 +14,8 @@ import pytest
 from splitbrain.harness import registry
 from splitbrain.harness.store import Results, read_results
 from splitbrain.harness.verdict import Verdict
-from tests import sessions
-from tests.privileges import require_fuse
+from tests.support import sessions
+from tests.support.privileges import require_fuse
 
 ROOT = Path(__file__).parents[2]
 

@@ -1,7 +1,7 @@
 """Negative controls: what is broken on purpose is found broken, and the evidence names it.
 
 Those that are nightly have a smaller one in CI: the same checkers reject a recorded history
-(`tests/checkers`) or a run in memory (`tests/harness/test_replicas.py`).
+(`tests/checkers`) or a run in memory (`tests/harness/run/test_replicas.py`).
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import real_mutants
 
-from tests.privileges import require_fuse
+from tests.support.privileges import require_fuse
 
 
 def found_stale_as_allowed(run: Any) -> None:

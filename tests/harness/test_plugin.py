@@ -18,7 +18,7 @@ from splitbrain.harness import cli, store
 from splitbrain.harness.command_line import NIGHTLY
 from splitbrain.harness.history import History
 from splitbrain.harness.report.words import fault_line, faults_of
-from tests import sessions
+from tests.support import sessions
 
 ROOT = Path(__file__).resolve().parents[2]
 SUITE = ROOT / "harness" / "test_promises.py"

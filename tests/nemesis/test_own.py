@@ -13,7 +13,7 @@ from splitbrain.harness.history import NEMESIS, History, Op
 from splitbrain.harness.test import Package
 from splitbrain.harness.worlds import CAPABILITIES
 from splitbrain.nemesis import NemesisError, Timing
-from tests import sessions
+from tests.support import sessions
 
 SUITE = Path(__file__).parents[2] / "harness" / "test_promises.py"
 

@@ -1,6 +1,6 @@
 """The hosts, groups and variables of an Ansible inventory, and the precedence of the variables.
 
-The rules are those of ansible-core. tests/worlds/ssh/test_host_references.py compares the two.
+The rules are those of ansible-core. tests/harness/worlds/ssh/test_host_references.py compares the two.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Each end keeps what it sends until the other says that it has it. On every new connection each end first says
 how much it has, and the rest is sent again. So nothing is lost and nothing comes twice, whatever became of
-the connections before (`tests/worlds/ssh/test_lasting.py`).
+the connections before (`tests/harness/worlds/ssh/test_resumable_stream.py`).
 
 On a connection, after the eight bytes with which each end says how much it has:
 

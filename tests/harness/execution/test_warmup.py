@@ -1,0 +1,165 @@
+"""Kernels are compiled beside a run; whatever becomes of the process that does it, nobody is worse off."""
+
+from __future__ import annotations
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+BEGUN = """
+import os, sys, time
+from splitbrain.harness import ahead, compilation
+from splitbrain.harness.execution.warmup import Ahead
+
+process = Ahead(["register"])
+print(process._process.pid if process._process else 0, flush=True)
+"""
+
+
+def begin(cache: Path, then: str) -> subprocess.Popen[str]:
+    """A process that begins to compile, with nothing compiled before, and goes on as told."""
+    return subprocess.Popen(
+        [sys.executable, "-c", BEGUN + then],
+        env={**os.environ, "NUMBA_CACHE_DIR": str(cache)},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
+
+
+def ended(process: subprocess.Popen[str]) -> str:
+    """What it wrote, once it has ended without a complaint."""
+    out, err = process.communicate(timeout=300)
+    assert (process.returncode, err) == (0, "")
+    return out
+
+
+def await_end(pid: int) -> None:
+    """Until the process is gone, or only waits to be reaped by somebody else."""
+    deadline = time.monotonic() + 20
+    while time.monotonic() < deadline:
+        try:
+            if Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z":
+                return
+        except (FileNotFoundError, ProcessLookupError):
+            return
+        time.sleep(0.02)
+    pytest.fail(f"{pid} still runs")
+
+
+def await_work(cache: Path) -> None:
+    """Until it has begun with a workload."""
+    deadline = time.monotonic() + 60
+    while not list(cache.glob("kernels/*/*.lock")):
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
+
+
+@pytest.mark.nightly
+def test_what_it_has_compiled_the_next_one_need_not(tmp_path: Path) -> None:
+    then = """
+while not ahead._mark("register").exists():
+    assert process._process.poll() is None
+    time.sleep(0.05)
+process.close()
+print(compilation.done(), compilation.HEARD.kernels)
+ahead._mark("search").touch()
+print(Ahead(["register"])._process)
+"""
+    _, done, here, begun = ended(begin(tmp_path, then)).split()
+    assert int(done) >= 3 and here == "0"
+    assert begun == "None"
+
+
+def test_it_is_closed_at_once_whatever_it_does(tmp_path: Path) -> None:
+    then = """
+import signal
+os.kill(process._process.pid, signal.SIGSTOP)
+process.close()
+"""
+    await_end(int(ended(begin(tmp_path, then))))
+
+
+WORKLOAD = """
+import os
+from pathlib import Path
+from splitbrain.harness.verdict import Verdict
+from splitbrain.workloads.set import Set
+
+def compiling():
+    "Processes that this one has begun to compile kernels."
+    found = []
+    for process in Path("/proc").glob("[0-9]*"):
+        try:
+            parent = (process / "stat").read_text().rpartition(")")[2].split()[1]
+            if int(parent) == os.getpid() and b"harness.execution.warmup" in (process / "cmdline").read_bytes():
+                found.append(process.name)
+        except OSError:
+            pass  # it has ended
+    return found
+
+class Workload(Set):
+    beside = []
+
+    async def open(self, test, cluster, node):
+        self.beside += compiling()
+        return await super().open(test, cluster, node)
+
+    def checkers(self, test):
+        return [self]
+
+    def check(self, history):
+        left = compiling()
+        valid = "valid" if self.beside and not left else "invalid"
+        return Verdict(checker="mine", valid=valid, summary=f"beside the run: {self.beside}; now: {left}")
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="looks into /proc")
+def test_it_is_beside_a_run_and_nobody_waits_for_it_when_that_is_judged(tmp_path: Path) -> None:
+    """Nor for the built-in workloads' kernels, when the workload is one's own."""
+    (tmp_path / "mine.py").write_text(WORKLOAD)
+    suite = Path(__file__).parents[3] / "harness" / "test_promises.py"
+    options = ["--workload=mine:Workload", "--world=memory", "--system=memory", "--time-limit=1"]
+    done = subprocess.run(
+        [
+            sys.executable,
+            "-m",
+            "pytest",
+            "-p",
+            "no:cacheprovider",
+            str(suite),
+            *options,
+            f"--store={tmp_path}",
+        ],
+        env={**os.environ, "NUMBA_CACHE_DIR": str(tmp_path / "cache"), "PYTHONPATH": str(tmp_path)},
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_where_nothing_can_be_kept_nothing_is_begun(tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    assert int(ended(begin(tmp_path / "file", "process.close()"))) == 0
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="looks into /proc")
+@pytest.mark.parametrize("stopped", [False, True])
+def test_it_ends_with_whoever_began_it_however_that_ends(tmp_path: Path, stopped: bool) -> None:
+    run = begin(tmp_path, "time.sleep(60)")
+    assert run.stdout is not None
+    pid = int(run.stdout.readline())
+    if stopped:
+        await_work(tmp_path)
+        os.kill(pid, signal.SIGSTOP)
+    run.send_signal(signal.SIGKILL)
+    run.communicate()
+    await_end(pid)

@@ -1,0 +1,80 @@
+"""The page of a night in a real browser."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from splitbrain.harness import index
+from splitbrain.harness.index import digests
+from splitbrain.harness.report import screenshot
+from tests.harness.index.conftest import Nights
+from tests.harness.index.many import runs
+from tests.harness.report.test_browser import CONTRAST
+
+OPENED_MS_MAX = 1000
+"""0.1 s on two cores that others use, too."""
+
+pytestmark = pytest.mark.skipif(screenshot.missing() is not None, reason=str(screenshot.missing()))
+
+
+@pytest.fixture(scope="module")
+def chromium() -> Iterator[Any]:
+    with screenshot.browser() as driver:
+        yield driver
+
+
+@pytest.fixture(scope="module")
+def thousand(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A store of a thousand nights, of which only the digests are left."""
+    root = tmp_path_factory.mktemp("thousand")
+    with digests.opened(root) as kept:
+        kept.add(runs(1000))
+    return index.update(root)
+
+
+@pytest.mark.parametrize("dark", [False, True], ids=["light", "dark"])
+def test_everything_can_be_read_in_both_themes_and_fits_a_phone(
+    chromium: Any, six_nights: Nights, dark: bool
+) -> None:
+    page = index.update(six_nights.root)
+    for width in (1280, 390):
+        screenshot.show(chromium, page, width=width, dark=dark)
+        assert chromium.execute_script(CONTRAST) == []
+        assert chromium.execute_script("return document.documentElement.scrollWidth") <= width
+    assert screenshot.console(chromium) == []
+
+
+@pytest.mark.alone
+def test_a_thousand_nights_open_within_a_second(chromium: Any, thousand: Path) -> None:
+    def opened() -> float:
+        screenshot.show(chromium, thousand)
+        script = 'return performance.getEntriesByType("navigation")[0].loadEventEnd'
+        return float(chromium.execute_script(script))
+
+    assert any(opened() < OPENED_MS_MAX for _ in range(5))
+
+
+def test_all_nights_are_one_stop_of_the_tab_key_and_arrows_lead_through_them(
+    chromium: Any, thousand: Path
+) -> None:
+    from selenium.webdriver.common.keys import Keys
+
+    screenshot.show(chromium, thousand)
+    stops = chromium.execute_script("return document.querySelectorAll(\".months a[tabindex='0']\").length")
+    assert stops == 1
+    chromium.execute_script("document.querySelector(\".months a[tabindex='0']\").focus()")
+
+    def press(key: str) -> str:
+        chromium.switch_to.active_element.send_keys(key)
+        return str(chromium.execute_script("return document.activeElement.title"))[:10]
+
+    assert [press(key) for key in (Keys.ARROW_LEFT, Keys.ARROW_LEFT, Keys.ARROW_RIGHT)] == [
+        "2026-09-25",
+        "2026-09-24",
+        "2026-09-25",
+    ]
+    assert press(Keys.ARROW_DOWN).startswith("2026-08")

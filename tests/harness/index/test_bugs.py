@@ -1,0 +1,247 @@
+"""Bugs followed from night to night: what is new, goes on, is mended, or only silent."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import pytest
+
+from splitbrain.harness import store
+from splitbrain.harness.index import digests, nights, words
+from splitbrain.harness.index.bugs import Bug, bugs
+from splitbrain.harness.index.digests import Digest
+from splitbrain.harness.index.nights import Night
+from splitbrain.harness.index.view import view
+from splitbrain.harness.store import Outcome
+from splitbrain.harness.store import night as record
+from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord
+from tests.harness.index.conftest import Nights
+
+LOST, STALE = "Acknowledged writes were lost", "Stale reads"
+
+
+def test_two_bugs_come_in_the_third_night_and_one_is_mended_in_the_fifth(six_nights: Nights) -> None:
+    seen = nights.look(six_nights.root)
+    told = []
+    for night in seen.nights:
+        shown = view(seen, night.name)
+        word, _, why = words.headline(shown)
+        told.append((word, why, [(bug.symptom, bug.status) for bug in shown.bugs]))
+    assert told == [
+        ("All promises were kept", "All 4 runs were valid.", []),
+        ("All promises were kept", "All 4 runs were valid.", []),
+        ("2 new bugs", "Of 4 runs 1 was valid and 3 failed.", [(LOST, "new"), (STALE, "new")]),
+        (
+            "2 known bugs, no new one",
+            "Of 4 runs 1 was valid and 3 failed.",
+            [(LOST, "goes on"), (STALE, "goes on")],
+        ),
+        (
+            "1 known bug, no new one",
+            "Of 4 runs 3 were valid and 1 failed. One bug is fixed.",
+            [(STALE, "goes on"), (LOST, "mended")],
+        ),
+        (
+            "1 known bug, no new one",
+            "Of 4 runs 3 were valid and 1 failed.",
+            [(STALE, "goes on"), (LOST, "mended")],
+        ),
+    ]
+    stale, lost = view(seen).bugs
+    assert words.story(stale) == (
+        "Present since 2026-03-04 22:00 with memory 1.3, in all 4 runs that could show it."
+    )
+    assert words.story(lost) == (
+        "Fixed with memory 1.4 on 2026-03-06 22:00: it was in all 4 runs that could show it in memory 1.3, "
+        "and is in none of the 4 since."
+    )
+    new = view(seen, seen.nights[2].name).bugs[0]
+    assert words.story(new) == (
+        "New with memory 1.3: 1.2 did not show it on 2026-03-03 22:00. Seen in all 2 runs that could show it."
+    )
+
+
+def history(outcomes: str, workload: str = "set") -> list[Night]:
+    """A night for each letter: "x" shows a bug, "." does not, "?" came to no verdict."""
+    found = []
+    for number, letter in enumerate(outcomes):
+        outcome: Outcome = {"x": "invalid", ".": "valid", "?": "unknown"}[letter]  # type: ignore[assignment]
+        symptoms = {"x": (LOST,), ".": (), "?": ("No answer",)}[letter]
+        name = f"202603{number + 1:02}T220000"
+        run = Digest(run=f"set/{name}", night=name, system="s", world="w", workload=workload, nemesis="kill",
+                     outcome=outcome, symptoms=symptoms, version=f"1.{number}")  # fmt: skip
+        found.append(Night(name, [run]))
+    return found
+
+
+def lost(nights_: Sequence[Night]) -> Bug:
+    [found] = [bug for bug in bugs(nights_) if bug.symptom == LOST]
+    return found
+
+
+def test_a_flaky_bug_is_not_mended_by_one_quiet_night() -> None:
+    flaky = lost(history("x..x.x.."))
+    assert flaky.status == "not seen"
+    assert (flaky.seen, flaky.tried, flaky.quiet) == (3, 6, 2)
+    assert words.often(flaky) == "flaky: 50 % of the runs"
+    assert "which may be chance" in words.story(flaky)
+
+
+def test_the_rarer_a_bug_is_the_longer_its_silence_has_to_be() -> None:
+    def quiet_until_mended(before: str) -> int:
+        return next(n for n in range(1, 99) if lost(history(before + "." * n)).status == "mended")
+
+    assert quiet_until_mended("xxxx") == 2
+    assert quiet_until_mended("x.x.x") > 4
+
+
+def test_a_mended_bug_that_comes_again_is_back() -> None:
+    again = lost(history("xxxx....x"))
+    assert again.status == "back"
+    assert again.first.night.startswith("20260309")
+    assert words.story(again).startswith("Back after being fixed with s 1.8: 1.7 did not show it")
+
+
+def test_a_run_without_a_verdict_mends_nothing() -> None:
+    assert lost(history("xxxx??????")).status == "not looked for"
+
+
+def test_a_run_of_another_kind_could_not_have_shown_it() -> None:
+    others = history("xxxx........")
+    for night in others[4:]:
+        night.runs[0].workload = "gossip"
+    assert lost(others).status == "not looked for"
+
+
+def test_what_only_comes_with_a_graver_symptom_is_a_sign_of_it() -> None:
+    both = history("x")
+    both[0].runs[0].symptoms = (LOST, STALE)
+    [bug] = bugs(both)
+    assert (bug.symptom, bug.signs) == (LOST, [STALE])
+
+
+@pytest.mark.parametrize(("nights_", "told"), [("?", 1), ("?x", 0), (".?", 1), ("?.", 0)])
+def test_a_doubt_is_told_in_its_own_night_alone(nights_: str, told: int) -> None:
+    assert len([bug for bug in bugs(history(nights_)) if bug.doubt]) == told
+
+
+def test_a_known_bug_stays_one_though_its_last_run_was_in_doubt_as_well() -> None:
+    """A fault that was not injected, say, beside a system that did not recover."""
+    nights_ = history("xx.")
+    nights_[1].runs[0].outcome = "injection failed"
+    assert lost(nights_).status == "not seen"
+
+
+def test_a_cluster_that_did_not_come_up_is_forgotten_once_it_does() -> None:
+    """Whoever mistypes an option tries again, and the page of the night is read by others."""
+    mistyped, tried_again = (night.runs[0] for night in history("?."))
+    mistyped.outcome, mistyped.symptoms = "setup failed", ("The cluster did not come up",)
+    tried_again.options = "--nodes=3"
+    assert [bug.status for bug in bugs([Night(mistyped.night, [mistyped])])] == ["new"]
+    assert not bugs([Night(mistyped.night, [mistyped, tried_again])])
+    tried_again.world = "docker"
+    assert bugs([Night(mistyped.night, [mistyped, tried_again])])
+
+
+# --- Which runs make a night -------------------------------------------------------------------------
+
+
+def test_runs_until_the_next_noon_are_one_night(nights: Nights) -> None:
+    for minute in (0, 13 * 60, 14 * 60 + 1):  # 22:00, 11:00, 12:01
+        nights.run(("set", "none", ""), "1.0", minute)
+    seen = look(nights)
+    assert [(night.name, len(night.runs)) for night in seen.nights] == [
+        ("20260302T220000", 2),
+        ("20260303T120100", 1),
+    ]
+
+
+def test_a_planned_night_has_the_runs_that_its_record_names(nights: Nights) -> None:
+    planned = nights.run(("set", "none", ""), "1.0", 5)
+    nights.run(("register", "none", ""), "1.0", 6)  # somebody's, beside it
+    runs = [record.RunRecord(folder=f"set-none/{planned.name}", outcome="valid")]
+    plan(nights, entry("set", state="done", runs=runs))
+    seen = look(nights)
+    assert {night.name: [run.workload for run in night.runs] for night in seen.nights} == {
+        "20260302T220000": ["set"],
+        "20260302T220600": ["register"],
+    }
+
+
+def test_a_night_whose_runs_were_all_skipped_tested_nothing(nights: Nights) -> None:
+    plan(nights, entry("gossip", state="skipped", reason="no Docker engine"))
+    assert words.headline(view(look(nights)))[:2] == ("Nothing was tested", "doubt")
+
+
+@pytest.mark.parametrize(
+    ("state", "word", "said"),
+    [
+        ("skipped", "All runs kept their promises", "The plan is done: 1 done, 1 skipped."),
+        (
+            "interrupted",
+            "Nothing failed, but some runs did not finish",
+            "The plan was not finished: 1 done, 1 interrupted.",
+        ),
+    ],
+)
+def test_nothing_is_promised_of_what_has_not_run(
+    nights: Nights, state: record.State, word: str, said: str
+) -> None:
+    ran = nights.run(("set", "none", ""), "1.0", 5)
+    plan(
+        nights,
+        entry("set", state="done", runs=[record.RunRecord(folder=f"set-none/{ran.name}", outcome="valid")]),
+        entry("gossip", state=state, reason="no time was left"),
+    )
+    shown = view(look(nights))
+    assert words.headline(shown)[0] == word
+    assert next(words.plan_texts(shown)) == said
+    assert shown.planned is not None
+    keeper = record.Keeper(nights.root / record.FOLDER / "20260302T220000", shown.planned)
+    try:
+        assert words.headline(view(look(nights)))[0] == "No failure so far"
+    finally:
+        keeper.close()
+
+
+def entry(workload: str, **what: Any) -> EntryRecord:
+    return EntryRecord(system="memory", world="memory", workload=workload, nemesis="none", seed=7, **what)
+
+
+def plan(nights_: Nights, *entries: EntryRecord) -> None:
+    """Say that these were planned for the first night."""
+    folder = nights_.root / record.FOLDER / "20260302T220000"
+    folder.mkdir(parents=True)
+    told = NightRecord(
+        started="", plan=PlanRecord(path=None, text=""), budget_seconds=60, versions={}, entries=list(entries)
+    )
+    store.write(folder / "night.json", told)
+
+
+def look(nights_: Nights) -> nights.Store:
+    return nights.look(nights_.root)
+
+
+# --- What is kept ------------------------------------------------------------------------------------
+
+
+def test_since_when_a_bug_is_there_is_known_after_its_runs_are_deleted(six_nights: Nights) -> None:
+    with digests.opened(six_nights.root) as kept:
+        before = nights.look(six_nights.root, kept)
+    for folder in six_nights.root.glob("*-*/202603*"):
+        six_nights.delete(folder)
+    after = nights.look(six_nights.root)
+    assert [words.story(bug) for bug in view(after).bugs] == [words.story(bug) for bug in view(before).bugs]
+
+
+def test_a_line_that_was_cut_short_is_written_again(six_nights: Nights) -> None:
+    with digests.opened(six_nights.root) as kept:
+        nights.look(six_nights.root, kept)
+    file = six_nights.root / digests.FILE
+    whole = file.read_bytes()
+    file.write_bytes(whole[:-40])
+    with digests.opened(six_nights.root) as kept:
+        assert len(kept.by_run) == 23
+        nights.look(six_nights.root, kept)
+    assert len(digests.read(six_nights.root)) == 24

@@ -1,0 +1,117 @@
+"""A night on a Dask cluster: a scheduler and two workers on this machine."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness.simulation.sweep import Plan, Seed, Tally, sweep
+from splitbrain.harness.store import night as record
+from splitbrain.harness.store import runs
+from tests.harness.night.test_night import begin, last, plan
+
+NIGHT = """
+[[runs]]
+system = "memory"
+world = "memory"
+workload = "set,register"
+time-limit = [2, 3]
+"""
+
+
+def start(directory: Path, *words: str) -> subprocess.Popen[bytes]:
+    """A part of the cluster. It listens on loopback alone."""
+    path = os.pathsep.join([str(Path(__file__).parents[3]), os.environ.get("PYTHONPATH", "")])
+    with (directory / f"{words[-1]}.log").open("wb") as log:
+        return subprocess.Popen(
+            [sys.executable, "-m", "dask", *words, "--scheduler-file", "file", "--no-dashboard"],
+            cwd=directory,
+            env=os.environ | {"PYTHONPATH": path},
+            stderr=log,
+        )
+
+
+def wait_for(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[tuple[str, list[subprocess.Popen[bytes]]]]:
+    """The scheduler's address, and two workers."""
+    with ExitStack() as stack:
+
+        def started(*words: str) -> subprocess.Popen[bytes]:
+            process = start(tmp_path, *words)
+            stack.callback(process.wait)
+            stack.callback(process.kill)
+            return process
+
+        started("scheduler", "--host", "127.0.0.1", "--port", "0")
+        wait_for((tmp_path / "file").exists)
+        workers = [
+            started("worker", "--host", "127.0.0.1", "--no-nanny", "--nthreads", "1", "--name", name)
+            for name in ("one", "other")
+        ]
+        yield json.loads((tmp_path / "file").read_text())["address"], workers
+
+
+@pytest.mark.nightly
+def test_a_worker_that_is_killed_costs_nothing_but_time(
+    tmp_path: Path, cluster: tuple[str, list[subprocess.Popen[bytes]]]
+) -> None:
+    address, workers = cluster
+    with begin(tmp_path, plan(tmp_path, NIGHT), f"--on={address}") as night:
+        wait_for(lambda: record.nights(tmp_path / "store"))
+        wait_for(lambda: any(entry.state == "done" for entry in last(tmp_path).entries))
+        workers[0].send_signal(signal.SIGKILL)
+        out, err = night.communicate(timeout=6000)
+    assert night.returncode == 0, out + err
+    entries = last(tmp_path).entries
+    assert [(entry.state, entry.outcome, len(entry.runs)) for entry in entries] == [("done", "valid", 1)] * 4
+    there = {path.relative_to(tmp_path / "store").as_posix() for path in runs(tmp_path / "store")}
+    assert there == {entry.runs[0].folder for entry in entries}, "each run is there, and once"
+    assert all((tmp_path / "store" / folder / "report.html").exists() for folder in there)
+
+
+@pytest.mark.nightly
+def test_every_seed_of_a_sweep_is_run_once_though_a_worker_is_killed(
+    tmp_path: Path, cluster: tuple[str, list[subprocess.Popen[bytes]]]
+) -> None:
+    address, workers = cluster
+    seen: list[int] = []
+
+    def on_seed(seed: Seed, tally: Tally) -> None:
+        if not seen:
+            workers[0].send_signal(signal.SIGKILL)
+        seen.append(seed.seed)
+
+    tally = sweep(
+        Plan(workloads=("register",), nemesis="none", time_limit=1.0), range(48), on=address, on_seed=on_seed
+    )
+    assert sorted(seen) == [*range(48)]
+    assert tally.outcomes == {"valid": 48}
+
+
+def test_a_cluster_that_is_not_there_is_one_clear_error(tmp_path: Path) -> None:
+    code = (
+        "import sys; from splitbrain.harness import cli, cluster; cluster._CONNECT_SECONDS = 0.5;"
+        f"sys.exit(cli.main(['night', {plan(tmp_path, NIGHT)!r}, '--on=tcp://127.0.0.1:1']))"
+    )
+    done = subprocess.run(
+        [sys.executable, "-c", code], cwd=tmp_path, capture_output=True, text=True, timeout=60, check=False
+    )
+    assert done.returncode == 64
+    assert done.stderr.startswith("splitbrain night: --on=tcp://127.0.0.1:1: there is no scheduler: ")
+    assert not (tmp_path / "store").exists()

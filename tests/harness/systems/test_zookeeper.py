@@ -1,0 +1,146 @@
+"""ZooKeeper's adapter: outcomes, and a run in which reads are stale and writes are not lost."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from splitbrain.harness import registry, store
+from splitbrain.harness.assembly import checkers_here
+from splitbrain.harness.history import History, Op
+from splitbrain.harness.simulation.scenario import Scenario
+from splitbrain.harness.systems import Options
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.zookeeper import SCRIPT, ZooKeeperKV
+from tests.support import sessions
+
+pytest.importorskip("kazoo")
+from kazoo.exceptions import (
+    BadVersionError,
+    ConnectionLoss,
+    NodeExistsError,
+    NoNodeError,
+    SessionExpiredError,
+)
+from kazoo.handlers.threading import KazooTimeoutError
+
+SUITE = Path(__file__).parents[3] / "harness" / "test_promises.py"
+NODES = ("n1", "n2", "n3")
+
+
+class Scripted:
+    """A session whose server gives these answers, one after the other."""
+
+    def __init__(self, *answers: Any) -> None:
+        self.answers = list(answers)
+        self.asked: list[str] = []
+
+    def __getattr__(self, name: str) -> Any:
+        def ask(*_: Any, **__: Any) -> Any:
+            self.asked.append(name.removesuffix("_async"))
+            return SimpleNamespace(get=self.answer)
+
+        return ask
+
+    def answer(self, timeout: float) -> Any:
+        answer = self.answers.pop(0)
+        if isinstance(answer, Exception):
+            raise answer
+        return answer
+
+
+def client(*answers: Any, sync: bool = False) -> tuple[ZooKeeperKV, Scripted]:
+    kv, session = object.__new__(ZooKeeperKV), Scripted(*answers)
+    kv._client, kv._sync, kv._locks = session, sync, {}
+    return kv, session
+
+
+def stat(version: int = 0, czxid: int = 7) -> Any:
+    return SimpleNamespace(version=version, czxid=czxid)
+
+
+@pytest.mark.parametrize("error", [ConnectionLoss(), SessionExpiredError(), KazooTimeoutError()])
+def test_nobody_knows_what_became_of_a_write_whose_session_breaks(error: Exception) -> None:
+    kv, _ = client(error)
+    with pytest.raises(Indeterminate, match=type(error).__name__):
+        kv.write("x", 1)
+
+
+def test_a_key_is_created_by_its_first_write_unless_another_one_did() -> None:
+    kv, session = client(NoNodeError(), "/x")
+    kv.write("x", 1)
+    assert session.asked == ["set", "create"]
+    kv, _ = client(NoNodeError(), NodeExistsError())
+    with pytest.raises(Refused):
+        kv.write("x", 1)
+
+
+def test_a_compare_and_set_that_read_an_old_value_changes_nothing() -> None:
+    kv, session = client((b"1", stat(3)), BadVersionError())
+    assert not kv.cas("x", 1, 2)
+    assert session.asked == ["get", "set"]
+
+
+def test_a_consistent_read_catches_up_with_the_leader_first() -> None:
+    kv, session = client("/x", (b"1", stat()), sync=True)
+    assert kv.read("x") == 1
+    assert session.asked == ["sync", "get"]
+
+
+def test_a_lock_belongs_to_the_first_in_line() -> None:
+    first, second = "/l/0000000001", "/l/0000000002"
+    kv, _ = client((first, stat(czxid=5)), [second[3:], first[3:]])
+    assert kv.acquire("l") == 5
+    kv, session = client((second, stat()), [second[3:], first[3:]], None)
+    with pytest.raises(Refused):
+        kv.acquire("l")
+    assert session.asked[-1] == "delete"
+
+
+def test_a_lock_is_nobodys_whose_session_ends_meanwhile() -> None:
+    kv, _ = client(("/l/0000000001", stat()), [], NoNodeError())
+    with pytest.raises(Refused):
+        kv.acquire("l")
+
+
+def test_who_has_an_older_token_than_the_last_to_write_is_refused() -> None:
+    kv, _ = client((b"9", stat()))
+    with pytest.raises(Refused, match="later holder"):
+        kv.use("l", 5)
+
+
+@pytest.mark.parametrize(
+    ("f", "value", "valid"), [("read", 2, "valid"), ("read", 1, "allowed"), ("cas", [1, 3], "invalid")]
+)
+def test_a_sync_excuses_a_stale_read_but_no_lost_write(f: str, value: Any, valid: str) -> None:
+    cut = {"cut": [["n1", "n3"], ["n3", "n1"], ["n2", "n3"], ["n3", "n2"]]}
+    ops = [Op(at, at, "info", "nemesis", "start-partition", None, cut) for at in range(2)]
+    for function, result in (("write", 1), ("write", 2), (f, value)):
+        ops.append(Op(len(ops), len(ops), "invoke", 0, function, "k", None if function == "read" else result))
+        ops.append(Op(len(ops), len(ops), "ok", 0, function, "k", result))
+    test = Scenario(system="zookeeper", workload="register", nodes=3, servers=3, time_limit=1.0).test()
+    assert checkers_here(test)[0].check(History(ops)).valid == valid
+
+
+def test_a_wrong_setting_is_told_in_a_sentence() -> None:
+    if shutil.which(SCRIPT) is None or shutil.which("java") is None:
+        pytest.skip("zookeeper is not installed")
+    options = Options(NODES, servers=3, extra={"forceSync": "maybe"})
+    assert registry.system("zookeeper").missing(options) == "forceSync is yes or no, not 'maybe'"
+
+
+@pytest.mark.nightly
+def test_reads_are_stale_and_no_write_is_lost(tmp_path: Path) -> None:
+    if shutil.which(SCRIPT) is None or shutil.which("java") is None:
+        pytest.skip("zookeeper is not installed")
+    cut = ("--nemesis=partition:halves", "--nodes=3", "--time-limit=15")  # the first node follows
+    options = ("--system=zookeeper", "--workload=register", "--reads=stale", *cut, "--seed=1")
+    ran = sessions.run(str(SUITE), *options, cwd=tmp_path)
+    run = (tmp_path / "store" / "latest").resolve()
+    (verdict,) = (one for one in store.read_results(run).verdicts if one.checker == "linearizable")
+    assert verdict.valid == "allowed", ran.stdout
+    assert "Stale read" in verdict.summary

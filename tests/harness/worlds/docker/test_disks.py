@@ -1,0 +1,39 @@
+"""The same power cuts and harmed disks in containers as on this machine's own nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness.worlds import conformance
+from splitbrain.harness.worlds.docker.cluster import Docker
+from splitbrain.harness.worlds.real.disk_faults import DISKS, ROT
+from tests.harness.worlds.docker.conftest import OnTheEnginesMachine
+from tests.harness.worlds.lent import Lent
+
+
+@pytest.fixture(scope="module")
+def lent(on_the_engines_machine: OnTheEnginesMachine) -> Iterator[Lent]:
+    world = Docker()
+    world.needed = DISKS
+    lent = Lent(world)
+    yield lent
+    on_the_engines_machine(lent.end())
+
+
+CHECKS = [one for one in conformance.checks_of(Docker(), DISKS | ROT) if one.needs & (DISKS | ROT)]
+IN_CI = "a_power_cut_leaves_what_was_synced_and_loses_some_of_what_was_not"
+"""The others are done by the same code as in the netns world."""
+
+
+@pytest.mark.parametrize(
+    "check",
+    [pytest.param(one, marks=() if one.name == IN_CI else pytest.mark.nightly) for one in CHECKS],
+    ids=[one.name for one in CHECKS],
+)
+def test_it_conforms(
+    check: conformance.Check, lent: Lent, on_the_engines_machine: OnTheEnginesMachine, tmp_path: Path
+) -> None:
+    on_the_engines_machine(check(lent, tmp_path))

@@ -1,0 +1,279 @@
+"""Access control in a running cluster: who gets in, and who does not any more."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Any, cast
+
+import pytest
+
+from splitbrain.impl.acl.config import AclConfig, Secrets
+from splitbrain.impl.acl.policy import Access
+from splitbrain.impl.features import catalog, kv, mesh, txn
+from splitbrain.impl.features.acl import endpoints
+from splitbrain.impl.features.acl.changes import Link, PutToken
+from splitbrain.impl.features.acl.leader_requests import (
+    RESET_FILE,
+    BootstrapTokens,
+    DeleteToken,
+    SetPolicy,
+    SetToken,
+)
+from splitbrain.impl.features.acl.rows import TOKENS, Policy, Token
+from splitbrain.impl.features.query.execution import Asked, FindHere
+from splitbrain.impl.features.query.rows import PreparedQuery, Put, Wanted
+from splitbrain.impl.requests import Code, Options, RequestFailed
+from splitbrain.impl.settings.load import load
+from tests.impl.http.conftest import Api
+from tests.impl.server.conftest import Cluster, ClusterFactory, Node
+
+pytestmark = pytest.mark.anyio
+
+ROOT = "11111111-1111-4111-8111-111111111111"
+SECRET = "22222222-2222-4222-8222-222222222222"
+ACCESSOR = "33333333-3333-4333-8333-333333333333"
+POLICY = "44444444-4444-4444-8444-444444444444"
+MINUTE_NS = 60_000_000_000
+
+DENY = AclConfig(
+    enabled=True, default_allows=False, tokens=Secrets(initial_management=ROOT, agent=ROOT), token_ttl_ns=1
+)
+
+
+async def ask(node: Node, request: Any, token: str = ROOT, **options: Any) -> Any:
+    return (await node.agent.request(request, Options(token=token, **options))).result
+
+
+async def refused(node: Node, request: Any, token: str) -> str:
+    """Why."""
+    with pytest.raises(RequestFailed) as caught:
+        await ask(node, request, token)
+    assert caught.value.code is Code.DENIED
+    return str(caught.value)
+
+
+async def ready(cluster: Cluster, eventually: Callable[..., Any]) -> None:
+    """The first token counts everywhere."""
+
+    async def is_ready() -> bool:
+        try:
+            return all([await ask(node, kv.Set("a", b"1")) for node in cluster.nodes])
+        except RequestFailed:
+            return False
+
+    await eventually(is_ready, "the first token")
+
+
+async def make_token(node: Node, rules: str, **settings: Any) -> None:
+    await ask(node, SetPolicy(Policy(POLICY, "some", rules=rules), is_new=True))
+    await ask(node, SetToken(Token(ACCESSOR, SECRET), (Link(POLICY),), is_new=True, **settings))
+
+
+async def test_nobody_gets_in_without_a_token_or_with_one_that_was_deleted(
+    cluster: ClusterFactory, eventually: Callable[..., Any]
+) -> None:
+    async with cluster(1, 1, acl=DENY) as running:
+        await ready(running, eventually)
+        server, client = running["s1"], running["c1"]
+        await make_token(server, 'key "a" { policy = "read" }')
+        for node in (server, client):
+            assert (await ask(node, kv.Get("a"), SECRET)).value == b"1"
+            assert "lacks permission 'key:write' on \"a\"" in await refused(node, kv.Set("a", b""), SECRET)
+            assert "anonymous token lacks permission" in await refused(node, kv.Get("a"), "")
+            assert (await refused(node, kv.Get("a"), ACCESSOR)).endswith("ACL not found")
+        await ask(client, DeleteToken(ACCESSOR))
+        for node in (server, client):
+            assert (await refused(node, kv.Get("a"), SECRET)).endswith("ACL not found")
+            with pytest.raises(RequestFailed, match="ACL not found"):
+                await node.agent.authority(SECRET)
+
+
+async def test_an_expired_token_counts_no_more_and_goes(
+    cluster: ClusterFactory, eventually: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with cluster(1, acl=DENY) as running:
+        await ready(running, eventually)
+        server = running["s1"]
+        await make_token(server, 'key "a" { policy = "read" }', ttl_ns=2 * MINUTE_NS)
+        clock = server.agent._ports.clock
+        now_ns = clock.wall_ns()
+        monkeypatch.setattr(type(clock), "wall_ns", lambda self: now_ns + 3 * MINUTE_NS)
+        assert await refused(server, kv.Get("a"), SECRET) == "ACL not found"
+        store = server.agent._router.driver.machine.store
+        await eventually(lambda: store[TOKENS].get(ACCESSOR) is None, "its end")
+
+
+async def test_a_query_that_waits_ends_with_its_token(
+    cluster: ClusterFactory, eventually: Callable[..., Any]
+) -> None:
+    async with cluster(1, acl=DENY) as running:
+        await ready(running, eventually)
+        server = running["s1"]
+        await make_token(server, 'key "a" { policy = "read" }')
+        reply = await server.agent.request(kv.Get("a"), Options(token=SECRET))
+        waiting = asyncio.ensure_future(ask(server, kv.Get("a"), SECRET, min_index=reply.index))
+        store = server.agent._router.driver.machine.store
+        await eventually(lambda: len(store[kv.PAIRS].watches), "somebody who waits")
+        await ask(server, DeleteToken(ACCESSOR))
+        # Who is not woken learns it, too, but only when his five minutes are over.
+        with pytest.raises(RequestFailed, match="ACL not found"):
+            async with asyncio.timeout(60):
+                await waiting
+
+
+async def test_who_follows_the_log_is_told_no_more_once_his_token_is_gone(
+    cluster: ClusterFactory, eventually: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(endpoints, "LOOK_NS", 0)
+    async with cluster(1, acl=DENY) as running:
+        await ready(running, eventually)
+        server = running["s1"]
+        await make_token(server, 'agent_prefix "" { policy = "read" }')
+        others = len(logging.getLogger().handlers)
+        request = Api(cast(Any, server.agent)).ask(
+            "GET", "/v1/agent/monitor", headers={"x-consul-token": SECRET}
+        )
+        following = asyncio.ensure_future(request)
+        await eventually(lambda: len(logging.getLogger().handlers) > others, "somebody who follows")
+        await ask(server, DeleteToken(ACCESSOR))
+        logging.getLogger("agent").warning("a matter of later")
+        async with asyncio.timeout(10):
+            told = (await following).body
+        assert told.endswith(b"ACL not found\n") and b"of later" not in told
+
+
+async def test_nobody_is_told_the_token_that_a_prepared_query_has(
+    cluster: ClusterFactory, eventually: Callable[..., Any]
+) -> None:
+    """Whoever asks on the server port is an agent for all that one knows."""
+    async with cluster(1, 1, acl=DENY) as running:
+        await ready(running, eventually)
+        query = PreparedQuery(ACCESSOR, "web", token=ROOT, service=Wanted("consul"))
+        assert await ask(running["s1"], Put(query, is_new=True)) == ""
+        found = await ask(running["c1"], FindHere(Asked("web", "", "", "")), "")
+        assert (len(found.instances), found.query.token) == (1, "")
+
+
+async def test_a_snapshot_is_not_even_looked_at_for_who_may_not_restore_it(
+    cluster: ClusterFactory, eventually: Callable[..., Any]
+) -> None:
+    async with cluster(1, 1, acl=DENY) as running:
+        await ready(running, eventually)
+        await make_token(running["s1"], 'operator = "write"')
+        for token, answer in ((SECRET, (403, b"lacks permission 'acl:write'")), (ROOT, (500, b"decompress"))):
+            headers = {"x-consul-token": token}
+            refusal = await Api(cast(Any, running["c1"].agent)).ask("PUT", "/v1/snapshot", b"a bomb", headers)
+            assert (refusal.status, answer[1] in refusal.body) == (answer[0], True), refusal.body
+
+
+async def test_nobody_takes_a_node_away_by_registering_another_with_its_id(
+    cluster: ClusterFactory, eventually: Callable[..., Any]
+) -> None:
+    """Ids are no secret: members have them in their tags."""
+    async with cluster(1, acl=DENY) as running:
+        await ready(running, eventually)
+        server = running["s1"]
+        assert not await ask(server, catalog.Register(catalog.Node("theirs", ACCESSOR)))
+        await make_token(server, 'node "mine" { policy = "write" }')
+        stolen = catalog.Node("mine", ACCESSOR)
+        assert "'node:write' on \"theirs\"" in await refused(server, catalog.Register(stolen), SECRET)
+        both = txn.Transaction((txn.Operation("set", "", node=stolen),))
+        assert "'node:write' on \"theirs\"" in (await ask(server, both, SECRET)).failures[0].what
+        assert await ask(server, catalog.OnNode("theirs"))
+
+
+async def test_nobody_sends_the_commands_of_the_log_from_outside(
+    cluster: ClusterFactory, eventually: Callable[..., Any]
+) -> None:
+    async with cluster(1, 1, acl=DENY) as running:
+        await ready(running, eventually)
+        forged = PutToken(
+            Token(ACCESSOR, SECRET), (Link("00000000-0000-0000-0000-000000000001"),), is_new=True
+        )
+        root = mesh.Begin(mesh.Root("dc1", "a certificate whose key somebody has kept"))
+        for command in (forged, root):
+            assert "only the leader does that" in await refused(running["c1"], command, ROOT)
+
+
+async def test_a_lost_first_token_is_replaced_by_whoever_has_the_leaders_disk(
+    cluster: ClusterFactory, eventually: Callable[..., Any]
+) -> None:
+    async with cluster(1, acl=DENY) as running:
+        await ready(running, eventually)
+        server = running["s1"]
+        with pytest.raises(RequestFailed, match="no longer allowed") as caught:
+            await ask(server, BootstrapTokens(ACCESSOR, SECRET), "")
+        file = server.directory / RESET_FILE
+        file.write_text(str(caught.value).rpartition(" ")[2].rstrip(")"))
+        server.agent._ports.disk._listed.add(RESET_FILE)  # type: ignore[attr-defined]
+        await ask(server, BootstrapTokens(ACCESSOR, SECRET), "")
+        assert (await server.agent.authority(SECRET)).may(Access.WRITE, "acl")
+        assert not file.exists()
+
+
+async def test_an_agent_believes_the_last_word_while_the_servers_are_away(
+    cluster: ClusterFactory, eventually: Callable[..., Any]
+) -> None:
+    async with cluster(1, 1, acl=DENY, rpc_hold_timeout_ns=1_000_000) as running:
+        await ready(running, eventually)
+        client = running["c1"]
+        await make_token(running["s1"], 'agent_prefix "" { policy = "read" }')
+        assert (await client.agent.authority(SECRET)).may(Access.READ, "agent", "c1")
+        await running["s1"].stop()
+        assert (await client.agent.authority(SECRET)).may(Access.READ, "agent", "c1")
+        assert not (await client.agent.authority(ACCESSOR)).may(Access.READ, "agent", "c1")
+
+
+async def test_a_service_is_in_the_catalog_if_its_registrar_may_write_it(
+    cluster: ClusterFactory, eventually: Callable[..., Any]
+) -> None:
+    async with cluster(1, 1, acl=DENY) as running:
+        await ready(running, eventually)
+        client = running["c1"]
+        await make_token(running["s1"], 'service "web" { policy = "write" }')
+        for name in ("db", "web"):
+            await client.agent.local.register(catalog.Service("c1", name, name), (), SECRET)
+
+        async def is_there() -> bool:
+            return len(await ask(client, catalog.Instances("web"))) == 1
+
+        await eventually(is_there, "the service")
+        assert await ask(client, catalog.Instances("db")) == ()
+
+
+async def test_no_secret_is_logged(
+    cluster: ClusterFactory, eventually: Callable[..., Any], caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.DEBUG)
+    async with cluster(1, 1, acl=DENY) as running:
+        await ready(running, eventually)
+        await make_token(running["c1"], 'key "a" { policy = "read" }')
+        await refused(running["c1"], kv.Set("a", b""), SECRET)
+        token = SetToken(Token(ACCESSOR, SECRET))
+        printed = f"{running['c1'].config} {Options(token=SECRET)} {token}"
+    for secret in (ROOT, SECRET):
+        assert secret not in caplog.text
+        assert secret not in printed
+
+
+async def test_services_and_checks_of_files_are_registered_with_their_own_tokens(
+    cluster: ClusterFactory, eventually: Callable[..., Any]
+) -> None:
+    service = f'service {{ name = "web", token = "{SECRET}", check {{ ttl = "1h" }} }}'
+    check = f'check {{ name = "disk", ttl = "1h", token = "{ROOT}" }}'
+    acl = f'acl {{ tokens {{ agent = "{ROOT}" }} }}'
+    written, _ = load(["-dev", "-node=s1", *(f"-hcl={one}" for one in (service, check, acl))], {})
+    assert SECRET not in repr(written)
+    async with cluster(1, acl=DENY) as c:
+        await ready(c, eventually)
+        node = c["s1"]
+        await make_token(node, 'service "web" { policy = "write" }')
+        await node.agent.local.redefine(node.config.reloaded(written)[0])
+
+        async def registered() -> bool:
+            there = await ask(node, catalog.OnNode("s1"))
+            return there is not None and {"service:web", "disk"} <= {one.id for one in there.checks}
+
+        await eventually(registered, "both are in the catalog")
