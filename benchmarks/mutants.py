@@ -30,7 +30,7 @@ The first tables cover **bare cores**, which run under faults in virtual time, w
 Every invariant is checked at every step (`impl/simulation/raft/invariants.py`,
 `impl/simulation/gossip/invariants.py`).
 
-- *Ground* is the set of faults (`tests/support/mutants/grounds.py`). A *drill* is a fixed situation that tests one
+- *Ground* is the set of faults (`grounds.py`). A *drill* is a fixed situation that tests one
   step of the protocol, so its seeds give nearly the same result.
 - *First* is the first seed that finds the bug, counting from 0, and the processor time to get there.
 - *of 1,000* is the number of seeds per thousand that find it.

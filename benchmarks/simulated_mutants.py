@@ -5,8 +5,8 @@
 A row a mutant of `tests/support/mutants/catalogue.py`: how many seeds were tried until one found it, the
 processor's seconds that took, what found it, and the size of the scenario once shrunk, with so many runs.
 Those in `KEPT` are shrunk with as many as `splitbrain shrink` takes, and written to
-`tests/support/mutants/found/`, where they are run again by tests. Without --names the table is written into its
-section of the document. To be run in the repository's root.
+`tests/support/mutants/found/`, where they are run again by tests. Without --names the table is written into
+its section of the document. To be run in the repository's root.
 """
 
 from __future__ import annotations

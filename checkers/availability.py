@@ -7,7 +7,8 @@ Does not verify
     that the system was available during the faults (that is reported as figures, for a system that gives up
     availability in a partition keeps its promise), nor that it stays available after it has come back.
 Algorithm and source
-    Columns and `harness.faults.timeline`; the idea of a liveness phase after the safety phase is TigerBeetle's VOPR.
+    Columns and `harness.faults.timeline`; the idea of a liveness phase after the safety phase is
+    TigerBeetle's VOPR.
 Complexity
     O(operations x log faults).
 """

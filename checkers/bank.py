@@ -9,8 +9,8 @@ Verifies
 Does not verify
     that a transfer happened, nor that it was refused rightly; what money is where, if the total is right;
     freshness: a read may be of any time. A history without a successful read is unknown, and so is one of
-    which a total is off by no more than doubles round (`checkers._common.decimals`). So is a history whose reads
-    show none of its many transfers: a store that drops every write keeps its total, too.
+    which a total is off by no more than doubles round (`checkers._common.decimals`). So is a history whose
+    reads show none of its many transfers: a store that drops every write keeps its total, too.
 Algorithm and source
     Jepsen's `tests/bank`, in elle-cli's variant: accounts and total are those of the first read if they are
     not given.

@@ -11,9 +11,9 @@ Does not verify
     any promise, nor that a majority serves during every fault: a system may give up availability. (What each
     side did during each fault is in the details.)
 Algorithm and source
-    Columns and `harness.faults.timeline`. A majority counts as standing only while all its members hear each other,
-    nobody else hears them or is heard, and nothing goes on of which nobody knows whom it hits: what a system
-    can do in a ring of majorities, or on a network that loses packets, is no matter for a verdict.
+    Columns and `harness.faults.timeline`. A majority counts as standing only while all its members hear each
+    other, nobody else hears them or is heard, and nothing goes on of which nobody knows whom it hits: what a
+    system can do in a ring of majorities, or on a network that loses packets, is no matter for a verdict.
 Complexity
     O(operations + faults x operations while they last).
 """

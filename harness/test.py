@@ -213,8 +213,8 @@ class Package:
     """What takes some nodes out after the heal (its completion says {"nodes": ...}), if the others should
     first recover without them. `final_generator` has to bring them back."""
     asked: tuple[frozenset[str], ...] = ()
-    """Kinds of faults (`harness.faults.timeline`) of which, for each set, one at least must take effect: else the run
-    has not tested what it was to test."""
+    """Kinds of faults (`harness.faults.timeline`) of which, for each set, one at least must take effect: else
+    the run has not tested what it was to test."""
     safety_only: bool = False
     """The faults go beyond what a system can be expected to come back from: nothing but safety is judged."""
     wants: frozenset[str] = frozenset()

@@ -6,9 +6,9 @@ Rules
 2. The cores (`impl/raft`, `impl/gossip`) do not even see the ports: they take inputs and return effects.
 3. A write is a promise only after `sync` or `replace` has returned.
 
-The shell runs on `impl.real_ports` (uvloop, sockets, files) or on any other implementation of these protocols,
-such as a simulator's. The network port is asyncio's own split into transports and protocols, so that a server
-from the ecosystem (uvicorn) runs on any implementation of it.
+The shell runs on `impl.real_ports` (uvloop, sockets, files) or on any other implementation of these
+protocols, such as a simulator's. The network port is asyncio's own split into transports and protocols, so
+that a server from the ecosystem (uvicorn) runs on any implementation of it.
 """
 
 from __future__ import annotations

@@ -12,6 +12,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from splitbrain._compat import finder as _finder
+
+_finder.install()
+
 ROOT = Path(__file__).resolve().parents[1]
 """What has to be on the path of a process that is to import this package."""
 
@@ -35,6 +39,7 @@ __all__ = (
     "HttpClient",
     "Indeterminate",
     "Interactive",
+    "Locating",
     "Locking",
     "Model",
     "Nemesis",
@@ -96,6 +101,7 @@ if TYPE_CHECKING:
         Electing,
         Indeterminate,
         Interactive,
+        Locating,
         Locking,
         Numbering,
         Queueing,

@@ -15,7 +15,7 @@ from tests.support import privileges
 HERE = Path(__file__).parent
 
 GROUPS = (
-    "elle",
+    "checkers/elle",
     "checkers",
     "worlds/docker",
     "worlds/ssh",

@@ -109,7 +109,7 @@ class Campaign:
     def run(self) -> None:
         corpus = self._directory / "histories"
         corpus.mkdir(parents=True, exist_ok=True)
-        files = [*_TESTS.glob("histories/*"), *_TESTS.glob("history/inputs/*")]
+        files = [*_TESTS.glob("histories/*"), *_TESTS.glob("harness/history/inputs/*")]
         seeds = [*_SEEDS, *(file.read_bytes()[:INPUT_BYTES_MAX] for file in files)]
         for seed in [*seeds, gzip.compress(seeds[0]), seeds[0].decode().encode("utf-16")]:
             (corpus / hashlib.sha1(seed).hexdigest()).write_bytes(seed)

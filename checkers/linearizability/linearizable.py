@@ -20,10 +20,10 @@ Complexity
 Semantics
 ---------
 The initial value is None (of other objects: empty, free, 0), unless `initial` says another; FOUND_OUT:
-whatever the history shows (`checkers._common.initial_values`). `info` and unfinished operations may take effect at any
-time after their invocation, or never. `failed_cas`: "dropped": a cas that failed did not happen and says
-nothing (Jepsen's reading, the default); "observed": at some moment between its events, the register did not
-hold the value that it expected (Porcupine's reading). Where an operation tells a version
+whatever the history shows (`checkers._common.initial_values`). `info` and unfinished operations may take
+effect at any time after their invocation, or never. `failed_cas`: "dropped": a cas that failed did not happen
+and says nothing (Jepsen's reading, the default); "observed": at some moment between its events, the register
+did not hold the value that it expected (Porcupine's reading). Where an operation tells a version
 (`history.Op.version`), it is part of what is judged: each write makes a greater one. `stale_reads`: a
 register's read may take effect at any time before its end.
 

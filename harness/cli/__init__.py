@@ -74,7 +74,7 @@ class _Parser(argparse.ArgumentParser):
 
 
 def _parser() -> argparse.ArgumentParser:
-    from splitbrain.harness import command_line
+    from splitbrain.harness import options as run_options
     from splitbrain.harness.cli import check
 
     parser = _Parser(
@@ -89,7 +89,7 @@ def _parser() -> argparse.ArgumentParser:
         help="run the suite, as `pytest harness/` does in a clone",
         epilog="This command also accepts every pytest option.",
     )
-    command_line.add_options(test.add_argument)
+    run_options.add_options(test.add_argument)
 
     from splitbrain.harness.cli import night
 
@@ -134,13 +134,14 @@ def _test(words: Sequence[str]) -> int:
     """The suite, in the current directory, by a command line for pytest."""
     import pytest
 
-    from splitbrain.harness import command_line
+    from splitbrain.harness import options as run_options
+    from splitbrain.harness.options import rerun
 
-    code = pytest.main([*command_line.alone(), *words])
+    code = pytest.main([*rerun.alone(), *words])
     if code == pytest.ExitCode.USAGE_ERROR:
         for word in words:
             name = word.partition("=")[0]
-            near = get_close_matches(name, [f"--{one}" for one in command_line.names()], 1, 0.8)
+            near = get_close_matches(name, [f"--{one}" for one in run_options.names()], 1, 0.8)
             if name.startswith("--") and near and near != [name]:
                 _complain(f"splitbrain test: {name}: did you mean {near[0]}?")
     return int(code)
@@ -219,7 +220,3 @@ def _clean_machines(hosts: str | None) -> int:
 
 def _say_of(world: str, text: str) -> None:
     _say(f"{world}: {text}")
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -22,7 +22,9 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from splitbrain.harness import command_line, registry
+from splitbrain.harness import options as run_options
+from splitbrain.harness import registry
+from splitbrain.harness.options import resolve, validate
 from splitbrain.harness.options.numbers import count
 from splitbrain.harness.systems.known import Known
 
@@ -134,15 +136,15 @@ def _try(row: Row, runs: int, root: Path) -> None:
 
     for seed in range(1, runs + 1):
         words = [f"--system={row.system}", *shlex.split(row.known.run), f"--seed={seed}", f"--store={root}"]
-        options = command_line.parsed([*words, f"--world={command_line.REAL_WORLD}"])
-        workload, nemesis = command_line.value(options, "workload"), command_line.value(options, "nemesis")
+        options = run_options.parsed([*words, f"--world={run_options.REAL_WORLD}"])
+        workload, nemesis = run_options.value(options, "workload"), run_options.value(options, "nemesis")
         try:
-            command_line.check(options)
-            record = command_line.record(options, workload, nemesis)
+            validate.check(options)
+            record = resolve.record(options, workload, nemesis)
             directory, results = execute(
-                record, assembly.test_of(record), command_line.world(options), root, sys.stdout
+                record, assembly.test_of(record), resolve.world(options), root, sys.stdout
             )
-        except (Missing, command_line.WrongOption) as missing:
+        except (Missing, run_options.WrongOption) as missing:
             row.missing = str(missing)
             return
         if any(problem.kind == "interrupted" for problem in results.problems):

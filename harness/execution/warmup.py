@@ -3,8 +3,8 @@
 Theory of operation
 -------------------
 A process of its own, at the lowest priority there is, does short runs in memory and judges them like any
-other. What it compiles for that is kept (`harness.kernels.cache`), and is there when the real run is judged. A
-workload that it is done with is marked in the same folder, so that this happens once for each state of the
+other. What it compiles for that is kept (`harness.kernels.cache`), and is there when the real run is judged.
+A workload that it is done with is marked in the same folder, so that this happens once for each state of the
 sources.
 
 It only ever saves time. Nobody waits for it: it ends with the run that it is beside, whatever it does then,

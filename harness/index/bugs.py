@@ -2,8 +2,8 @@
 
 Rules
 -----
-1. A bug is a symptom of a system (`harness.store.signatures`). What only ever came with a graver one is a sign of
-   that, and no bug of its own.
+1. A bug is a symptom of a system (`harness.store.signatures`). What only ever came with a graver one is a
+   sign of that, and no bug of its own.
 2. It was looked for in every run like one that it ever showed in (the same workload, nemesis, world and
    options) that came to a verdict.
 3. Few bugs come every time, so a single quiet run mends nothing. A bug is mended once its silence can

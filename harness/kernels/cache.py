@@ -7,8 +7,9 @@ Rules
 -----
 1. A kernel that was compiled from other sources is never used. Numba looks only at the file that a function
    is in, though constants and kernels of other files are compiled into it. Here, whatever that file imports
-   counts as well (`harness.kernels.sources`), as it was loaded: a kernel that was defined after any source was edited
-   is compiled for this process alone. So an edited file costs the kernels that depend on it, and no others.
+   counts as well (`harness.kernels.sources`), as it was loaded: a kernel that was defined after any source
+   was edited is compiled for this process alone. So an edited file costs the kernels that depend on it, and
+   no others.
 2. Processes compile at the same time without disturbing each other: each signature of a kernel is a file of
    its own, which appears whole or not at all.
 3. A folder that cannot be written is no trouble: kernels are compiled again then.

@@ -19,7 +19,7 @@ SOURCES = (
 )
 """Files, and folders of files, that a kernel may get anything from."""
 
-_ROOT = Path(__file__).parents[1]
+_ROOT = Path(__file__).parents[2]
 
 
 def _files() -> list[Path]:

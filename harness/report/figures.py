@@ -1,7 +1,7 @@
 """Figures as BokehJS reads them.
 
-Bokeh's Python models say the same and check it (`tests/harness/report/test_figures.py` has them do so). But to import
-them takes longer than many a run, and to make them as long again.
+Bokeh's Python models say the same and check it (`tests/harness/report/test_figures.py` has them do so). But
+to import them takes longer than many a run, and to make them as long again.
 """
 
 from __future__ import annotations

@@ -12,8 +12,8 @@ Rules
    with a new client. The operation goes on, too, under its old process, and ends as it would have ended: a
    system that is slow loses nothing by it.
 6. In virtual time, operations begin one by one, each when nothing else is left to do in its instant
-   (`harness.worlds.instants`). Clients and the nemesis never begin one in the same nanosecond. So the times of the
-   invocations determine the order of all events, and a scenario repeats its run exactly.
+   (`harness.worlds.instants`). Clients and the nemesis never begin one in the same nanosecond. So the times
+   of the invocations determine the order of all events, and a scenario repeats its run exactly.
 
 Theory of operation
 -------------------

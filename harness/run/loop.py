@@ -148,9 +148,9 @@ async def run(
 ) -> Result:
     """Run the test. `directory` exists; gets `history.jsonl` and `nodes/`.
 
-    Trouble with the run is in `Result.problems`. Raises `harness.run.recorder.Unwritable` if the history cannot
-    be written, and asyncio.CancelledError if cancelled (as by Ctrl-C during the set-up, or a second one
-    later); the world is taken down then too.
+    Trouble with the run is in `Result.problems`. Raises `harness.run.recorder.Unwritable` if the history
+    cannot be written, and asyncio.CancelledError if cancelled (as by Ctrl-C during the set-up, or a second
+    one later); the world is taken down then too.
     """
     return await _Run(test, world, directory, observer, followers, inspect).run()
 

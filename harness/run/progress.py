@@ -166,7 +166,8 @@ def kernels_told(name: str, file: TextIO) -> Iterator[None]:
 
 
 class Phases:
-    """Implements `harness.run.loop.Observer`: which event was the first of each phase. Passes everything on."""
+    """Implements `harness.run.loop.Observer`: which event was the first of each phase. Passes everything
+    on."""
 
     def __init__(self, other: Observer | None = None) -> None:
         self.first: dict[str, int] = {}

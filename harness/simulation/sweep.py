@@ -250,8 +250,8 @@ def sweep(
 
     `on`: the scheduler of a Dask cluster, whose workers do it instead of `jobs` processes here.
 
-    Raises `harness.workers.dask.NoCluster`, and KeyboardInterrupt; what there was until then is in `tally`, if one
-    is given.
+    Raises `harness.workers.dask.NoCluster`, and KeyboardInterrupt; what there was until then is in `tally`,
+    if one is given.
     """
     tally = Tally() if tally is None else tally
     work = ((workload, seed) for seed in seeds for workload in plan.workloads)

@@ -59,7 +59,8 @@ KEPT: frozenset[Outcome] = frozenset({"valid", "allowed"})
 would forbid, as stale reads where nobody promised fresh ones."""
 
 FORMAT = 2
-"""The version of test.json. Format 1 has no `format` and no `judging`; `harness.execution.recheck` completes it."""
+"""The version of test.json. Format 1 has no `format` and no `judging`; `harness.execution.recheck` completes
+it."""
 
 CHECKOUT = "checkout"
 """Among the versions of a run: the commit."""

@@ -164,7 +164,8 @@ class _Reader:
     def __init__(self, settings: Settings, warnings: list[str] | None = None) -> None:
         self._settings = settings
         self.asked: set[str] = set()
-        """The keys that have an effect: all others say so in the table (`tests/impl/test_command_line.py`)."""
+        """The keys that have an effect: all others say so in the table
+        (`tests/impl/test_command_line.py`)."""
         self.warnings: list[str] = [] if warnings is None else warnings
 
     def take(self, key: str, default: Any) -> Any:

@@ -2,7 +2,8 @@
 
 Rules
 -----
-1. A step is a plain mapping (`harness.store.protocol_trace` has its fields): whoever draws it knows nothing of agents.
+1. A step is a plain mapping (`harness.store.protocol_trace` has its fields): whoever draws it knows nothing
+   of agents.
 2. A message has `arrived` once the other side has taken it in. One that never does was lost.
 3. What says nothing new is no step: a heartbeat, but for a leader's first, and its answer.
 4. The latest steps are kept.

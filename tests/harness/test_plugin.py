@@ -15,8 +15,8 @@ import pytest
 
 from splitbrain import workloads
 from splitbrain.harness import cli, store
-from splitbrain.harness.command_line import NIGHTLY
 from splitbrain.harness.history import History
+from splitbrain.harness.options import NIGHTLY
 from splitbrain.harness.report.words import fault_line, faults_of
 from tests.support import sessions
 

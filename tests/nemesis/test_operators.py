@@ -16,10 +16,11 @@ import msgspec
 import pytest
 
 from splitbrain import generator as gen
-from splitbrain.harness import command_line
+from splitbrain.harness import options as run_options
 from splitbrain.harness.generator import SECOND, Operation
 from splitbrain.harness.generator.simulate import simulate
 from splitbrain.harness.history import Op
+from splitbrain.harness.options import resolve, validate
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.etcd import Etcd
@@ -117,10 +118,10 @@ def test_what_a_system_cannot_become_is_told_before_anything_runs(
 ) -> None:
     """Settings that no adapter read did nothing, and a run with them was valid."""
     typed = [f"--system={system}", "--nemesis=upgrade", change]
-    options = command_line.parser().parse_args(typed)
-    command_line.choose_world(options)
-    with pytest.raises(command_line.WrongOption, match=re.escape(complaint)):
-        command_line.check(options)
+    options = run_options.parser().parse_args(typed)
+    resolve.choose_world(options)
+    with pytest.raises(run_options.WrongOption, match=re.escape(complaint)):
+        validate.check(options)
 
 
 @pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")

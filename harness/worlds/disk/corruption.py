@@ -1,6 +1,6 @@
 """What a disk does to data that were safe on it: a bit changes, or a sector turns up in another one's place.
 
-    python rot.py (rot | misdirect) FOLDER PATTERN...
+    python corruption.py (rot | misdirect) FOLDER PATTERN...
 
 Does it to one of the folder's files that one of the patterns matches, for good, and says what; nothing, if
 there is none that is long enough. This text alone runs on any node that has a Python.

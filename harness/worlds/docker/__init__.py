@@ -6,7 +6,7 @@ Everything goes through the engine's API, so that the harness needs no right but
 be on another machine. A run has
 
     a network of its own: an internal bridge, 198.18.x.0/24 or 198.19.x.0/24, whose nodes see nobody else
-    a container for each node, whose pid 1 is the init of the `netns` world (`netns_node`)
+    a container for each node, whose pid 1 is the init of the `netns` world (`node.init`)
     a hub: a container in the network of the engine's machine, where the bridge is: it cuts and shapes links
     a container for each place where clients live, on the network or behind a node's links
 

@@ -2,7 +2,7 @@
 
     python -m splitbrain.harness.worlds.docker.supervisor CONTAINER
 
-The requests are those of `netns_node`, and so are rules 3 and 4 there. What differs:
+The requests are those of `node.init`, and so are rules 3 and 4 there. What differs:
 
     spawn, alone    the container's own program, whatever was named: taken over if it runs (at first, and
                     after a crash from which a restart policy has brought it back), and else started as it was

@@ -2,7 +2,7 @@
 
 Rules
 -----
-1. The harness stays outside. It starts one helper (`netns_init`) that makes the namespaces and everything in
+1. The harness stays outside. It starts one helper (`netns.hub`) that makes the namespaces and everything in
    them; clients reach the nodes through sockets made in the hub's namespace and passed out.
 2. The end of the harness, by whatever means, ends the helper and with it every process, interface, mount
    and rule. The helper and the nodes are in sessions of their own: a Ctrl-C reaches the harness alone.

@@ -3,7 +3,7 @@
 Theory of operation
 -------------------
 The harness has threads, so it can neither unshare a user namespace nor go in and out of others. It starts
-this program instead, and talks to it and to the init of each node (`netns_node`) over one SEQPACKET socket
+this program instead, and talks to it and to the init of each node (`node.init`) over one SEQPACKET socket
 each. Three generations of processes come of it:
 
     harness ── outer ── pid 1, in the hub's network ─┬─ pid 1 of n1, in n1's network ── n1's agent
@@ -19,7 +19,7 @@ for the outer one, the outer one for pid 1), pid 1 also ends at the end of the h
 kills its pid namespace, and namespaces without processes take interfaces, mounts and rules with them. Nothing
 is bound to a name in the file system.
 
-Requests to the hub, JSON as in `netns_node`; the first makes the world:
+Requests to the hub, JSON as in `node.init`; the first makes the world:
 
     {"op": "boot", "parent": pid, "nodes": [{"name": "n1", "directory": path, "address": a, "fd": fd}, ...],
      "hosts": path of what takes the place of /etc/hosts}

@@ -1,6 +1,6 @@
 """Clients that come to a node whose processes can open nothing more: where they have to wait, it shows.
 
-    python callers.py
+    python accept_probe.py
 
 Calls wherever a process on the node listens, and says at which ports callers were not let in. This text alone
 runs on any node that has a Python.

@@ -2,9 +2,9 @@
 
     python -m splitbrain.harness.worlds.node.client_host FD
 
-It serves the other end (`harness.worlds.real.client_proxy`) over the stream socket FD, until that is closed. A client
-with coroutines lives on this process's event loop. One without lives on a thread of its own, from its making
-to its close, as some libraries want it, and does one thing at a time.
+It serves the other end (`harness.worlds.real.client_proxy`) over the stream socket FD, until that is closed.
+A client with coroutines lives on this process's event loop. One without lives on a thread of its own, from
+its making to its close, as some libraries want it, and does one thing at a time.
 
 Every message is a length of four bytes and a pickle. Both ends are the harness's own: nothing of the system
 under test is ever unpickled.

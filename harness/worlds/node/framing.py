@@ -1,6 +1,6 @@
 """Carries the messages of the `netns` world's control sockets over a container's standard streams.
 
-The harness's end (`netns_control`) and the init's (`netns_node`) each have a SEQPACKET socket, as if these
+The harness's end (`real.control`) and the init's (`node.init`) each have a SEQPACKET socket, as if these
 were the two ends of one. Between them is a stream of frames: a channel's number and a length, of four bytes
 each, and so many bytes.
 
@@ -59,7 +59,7 @@ class Stream(Protocol):
 
 
 class HarnessEnd:
-    """Two threads between a stream and `socket`, which is for `netns_control`. Both end with either."""
+    """Two threads between a stream and `socket`, which is for `real.control`. Both end with either."""
 
     def __init__(self, stream: Stream) -> None:
         self.socket, self._inner = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -128,7 +128,7 @@ class HarnessEnd:
 
 
 def serve(greeting: object, serve_control: Callable[[socket.socket], None]) -> None:
-    """Greet the harness, and have its requests served on this thread, as by `netns_node.serve`."""
+    """Greet the harness, and have its requests served on this thread, as by `node.init.serve`."""
     control, inner = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     # Nothing else may write where the harness reads.
     outlet = os.dup(1)

@@ -1,11 +1,11 @@
 """The rest of a node's machine, in the hands of its init: its power, and its disk.
 
-On top of what `netns_node` knows there are, in this order when the power is cut:
+On top of what `node.init` knows there are, in this order when the power is cut:
 
     {"op": "unplug"}    nobody hears from the node any more
-    {"op": "pause"}     (of `netns_node`) its processes stand still, and notice nothing of what follows
+    {"op": "pause"}     (of `node.init`) its processes stand still, and notice nothing of what follows
     {"op": "abort"}     nothing of what is under way reaches the disk
-    {"op": "kill"}      (of `netns_node`)
+    {"op": "kill"}      (of `node.init`)
     {"op": "lose"}      what was not synced is lost
 
 and
@@ -39,7 +39,7 @@ _FLAGS = struct.Struct("16sH14x")
 
 
 class Machine:
-    """Implements `netns_node.Damage`."""
+    """Implements `node.init.Damage`."""
 
     has_disk = True
 

@@ -27,7 +27,9 @@ from splitbrain import ROOT
 PREFIX = "/splitbrain"
 """Where these files are in an image that is not made of them."""
 
-_PACKAGES = ("__init__.py", "harness", "impl")
+TOP_LEVEL = ("__init__.py", "_compat")
+"""The files of `splitbrain` that every import of it loads."""
+_PACKAGES = (*TOP_LEVEL, "harness", "impl")
 
 _PROGRAMS = (
     *("sh", "bash", "env", "true", "false", "id", "sleep", "timeout", "date", "ps", "kill", "nproc"),

@@ -2,7 +2,7 @@
 
 (The `docker` world has the same, and carries what goes over them into its containers.)
 
-The messages are those of `netns_init` and `netns_node`. The other ends answer in the order of the requests,
+The messages are those of `netns.hub` and `node.init`. The other ends answer in the order of the requests,
 so that an answer, and the file descriptor that comes with it, belongs to the oldest request without one.
 """
 

@@ -6,7 +6,8 @@ cannot be kept for ever, as each holds on to a whole process. They are therefore
 can run any more: at the bottom of the stack, with the recursion limit used up. The interpreter then finds no
 room to enter the coroutine's frame, and drops it.
 
-That is CPython's behaviour and no promise of the language; `tests/harness/worlds/sim/test_loop.py` holds it to it.
+That is CPython's behaviour and no promise of the language; `tests/harness/worlds/sim/test_loop.py` holds it
+to it.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ A host needs an SSH server, Python, and root by login or sudo. Nothing is instal
     one connection to each host, made anew when it is lost (`connection`); nothing said on it is lost or said
     twice (`lasting`, `line`)
     on the host a keeper, which outlives the connection (`keeper`), and below it the init of the `netns` world
-    (`netns_node`), here as pid 1 of a pid namespace alone: the system has the host's own network and files
+    (`node.init`), here as pid 1 of a pid namespace alone: the system has the host's own network and files
     cuts in the host's own firewall, on arrival, by the sender's address; the ports of SSH are exempt,
     whatever is cut (`firewall`)
     shapes in the host's own queues, on departure, by the receiver's address; SSH is exempt, too (`shaping`)

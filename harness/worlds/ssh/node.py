@@ -1,7 +1,7 @@
 """A node of the `ssh` world: pid 1 of all that runs there, and what can be done to its host.
 
 It is the init of the `netns` world, in a pid namespace of its own and in the host's own network. So a kill
-reaches everything that the system left behind, and nothing else of the host's. On top of what `netns_node`
+reaches everything that the system left behind, and nothing else of the host's. On top of what `node.init`
 knows there are
 
     {"op": "cut", "from": [address, ...]}                          drop all that comes from there
@@ -57,7 +57,7 @@ def heal(run: str) -> None:
 
 
 class _Damage:
-    """Implements `netns_node.Damage`."""
+    """Implements `node.init.Damage`."""
 
     def __init__(self, run: str, ports: list[int], disk: bool) -> None:
         self._run = run

@@ -29,7 +29,7 @@ from typing import Any
 from splitbrain import ROOT
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.docker import packages
-from splitbrain.harness.worlds.real import bundle as machine
+from splitbrain.harness.worlds.real import bundle
 from splitbrain.harness.worlds.ssh import boot
 
 _packed_once: dict[str, bytes] = {}
@@ -69,13 +69,13 @@ def agent() -> Folder:
 
 def _own(package: str) -> Folder:
     root = str(ROOT)
-    files = [path for path in machine.sources("__init__.py", package) if path.endswith(".py")]
+    files = [path for path in bundle.sources(*bundle.TOP_LEVEL, package) if path.endswith(".py")]
     return _of_files(package, [(path, os.path.relpath(path, root)) for path in files])
 
 
 def _of_files(kind: str, files: Sequence[tuple[str, str]]) -> Folder:
     """Of files here, and their names there."""
-    return Folder(f"{kind}-{machine.fingerprint([path for path, _ in files])}", lambda: _packed(files))
+    return Folder(f"{kind}-{bundle.fingerprint([path for path, _ in files])}", lambda: _packed(files))
 
 
 def libraries(wanted: Sequence[packages.Package], kind: Mapping[str, Any]) -> Folder:
@@ -102,7 +102,7 @@ def _of_wheels(name: str, wanted: Sequence[packages.Package], kind: Mapping[str,
         one.name: f"{one.distribution.name}=={one.distribution.version}" for one in wanted if one.distribution
     }
     plain = [file for one in wanted if one.distribution is None for file in one.files]
-    contents = sorted(pins.values()), machine.fingerprint(path for path, _ in plain), sorted(kind.items())
+    contents = sorted(pins.values()), bundle.fingerprint(path for path, _ in plain), sorted(kind.items())
 
     def pack() -> bytes:
         with tempfile.TemporaryDirectory() as folder:

@@ -1,4 +1,5 @@
-"""What Elle's tests say of histories (jepsen-io/elle, test/elle), written as in `tests/checkers/elle/conftest.py`.
+"""What Elle's tests say of histories (jepsen-io/elle, test/elle), written as in
+`tests/checkers/elle/conftest.py`.
 
 Elle's names of anomalies are among ours, or the case is listed with both.
 """

@@ -13,7 +13,8 @@ import pytest
 
 BEGUN = """
 import os, sys, time
-from splitbrain.harness import ahead, compilation
+from splitbrain.harness.execution import warmup
+from splitbrain.harness.kernels import cache
 from splitbrain.harness.execution.warmup import Ahead
 
 process = Ahead(["register"])
@@ -63,12 +64,12 @@ def await_work(cache: Path) -> None:
 @pytest.mark.nightly
 def test_what_it_has_compiled_the_next_one_need_not(tmp_path: Path) -> None:
     then = """
-while not ahead._mark("register").exists():
+while not warmup._mark("register").exists():
     assert process._process.poll() is None
     time.sleep(0.05)
 process.close()
-print(compilation.done(), compilation.HEARD.kernels)
-ahead._mark("search").touch()
+print(cache.done(), cache.HEARD.kernels)
+warmup._mark("search").touch()
 print(Ahead(["register"])._process)
 """
     _, done, here, begun = ended(begin(tmp_path, then)).split()
@@ -97,7 +98,7 @@ def compiling():
     for process in Path("/proc").glob("[0-9]*"):
         try:
             parent = (process / "stat").read_text().rpartition(")")[2].split()[1]
-            if int(parent) == os.getpid() and b"harness.execution.warmup" in (process / "cmdline").read_bytes():
+            if int(parent) == os.getpid() and b"execution.warmup" in (process / "cmdline").read_bytes():
                 found.append(process.name)
         except OSError:
             pass  # it has ended

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 from random import Random
 
-from splitbrain.harness.command_line import NIGHTLY
 from splitbrain.harness.index.digests import Digest
+from splitbrain.harness.options import NIGHTLY
 
 FIRST = datetime.fromisoformat("2024-01-01T22:00:00")
 WORKLOADS = ("register", "set", "session", "watch", "append", "wr", "gossip")

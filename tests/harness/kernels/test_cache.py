@@ -158,7 +158,7 @@ def test_a_clone_has_the_kernels_of_another_unless_a_source_of_theirs_differs(
     with (clone / "checkers" / "online.py").open("a") as source_file:
         source_file.write("# nothing to do with kernels\\n")
     assert not compiled(cache, clone)[0]
-    with (clone / "checkers" / "_values.py").open("a") as source_file:
+    with (clone / "checkers" / "_common" / "values.py").open("a") as source_file:
         source_file.write("# another\\n")
     assert compiled(cache, clone)[0]
     assert not compiled(cache)[0]

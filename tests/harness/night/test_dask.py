@@ -106,7 +106,8 @@ def test_every_seed_of_a_sweep_is_run_once_though_a_worker_is_killed(
 
 def test_a_cluster_that_is_not_there_is_one_clear_error(tmp_path: Path) -> None:
     code = (
-        "import sys; from splitbrain.harness import cli, cluster; cluster._CONNECT_SECONDS = 0.5;"
+        "import sys; from splitbrain.harness import cli; from splitbrain.harness.workers import dask;"
+        "dask._CONNECT_SECONDS = 0.5;"
         f"sys.exit(cli.main(['night', {plan(tmp_path, NIGHT)!r}, '--on=tcp://127.0.0.1:1']))"
     )
     done = subprocess.run(

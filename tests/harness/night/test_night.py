@@ -24,7 +24,7 @@ from splitbrain.harness.store import file_locks
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import EntryRecord, NightRecord
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 
 QUICK = """
 [[runs]]

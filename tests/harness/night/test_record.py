@@ -30,7 +30,7 @@ GOES_ON = """
 import sys
 from pathlib import Path
 from splitbrain.harness import store
-from splitbrain.harness.night import record
+from splitbrain.harness.store import night as record
 folder = Path(sys.argv[1])
 keeper = record.Keeper(folder, store.read(folder / "night.json", record.NightRecord))
 print("begun", flush=True)

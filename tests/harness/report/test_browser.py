@@ -416,7 +416,7 @@ def texts(chromium: Any, selector: str) -> list[str]:
 
 
 def test_figure_8_is_told_on_a_narrow_screen_and_by_keyboard(chromium: Any, tmp_path: Path) -> None:
-    found = Path(__file__).parents[2] / "mutants" / "found" / "CommitsOldTermsByCounting.json"
+    found = Path(__file__).parents[2] / "support" / "mutants" / "found" / "CommitsOldTermsByCounting.json"
     main(["replay", str(found), f"--store={tmp_path}"])
     screenshot.show(chromium, tmp_path / "latest" / "report.html", width=390, dark=True)
     story = texts(chromium, ".story button")

@@ -1,8 +1,8 @@
 """Every known bug is found in a whole agent by the kind of check that it should be found by.
 
 By default those that a few seeds find; SPLITBRAIN_NIGHTLY=1 looks for all, as long as the catalogue says.
-Three were found, shrunk, and kept in `tests/support/mutants/found/`; when the agent's timing changes they may have to
-be found again: `python -m benchmarks.simulated_mutants --names NAME`.
+Three were found, shrunk, and kept in `tests/support/mutants/found/`; when the agent's timing changes they may
+have to be found again: `python -m benchmarks.simulated_mutants --names NAME`.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ QUICK = (
 )
 """Those that so many seeds have to find."""
 
-FOUND = Path(__file__).parents[2] / "mutants" / "found"
+FOUND = Path(__file__).parents[2] / "support" / "mutants" / "found"
 
 
 @pytest.mark.parametrize(

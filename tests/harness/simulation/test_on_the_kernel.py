@@ -13,9 +13,9 @@ from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.systems import Reads
 
 SCENARIOS = sorted((Path(__file__).parent / "real").glob("*.json"))
-"""Of mutants in tests/support/mutants/catalogue.py. Since they were shrunk, a hand has let chance decide less: real
-nodes elect whom they like, and a real power cut may take nothing. So faults and operations are the same on
-every node, or hit the leader, whoever that is; and what is up to chance comes several times."""
+"""Of mutants in tests/support/mutants/catalogue.py. Since they were shrunk, a hand has let chance decide
+less: real nodes elect whom they like, and a real power cut may take nothing. So faults and operations are the
+same on every node, or hit the leader, whoever that is; and what is up to chance comes several times."""
 
 
 def without_bug(scenario: Scenario) -> Scenario:

@@ -13,7 +13,7 @@ from splitbrain.harness.simulation.replay import replay
 from splitbrain.harness.simulation.scenario import read, simulate
 from splitbrain.harness.store import protocol_trace
 
-FIGURE_8 = Path(__file__).parents[2] / "mutants" / "found" / "CommitsOldTermsByCounting.json"
+FIGURE_8 = Path(__file__).parents[2] / "support" / "mutants" / "found" / "CommitsOldTermsByCounting.json"
 
 
 @pytest.fixture(scope="module")

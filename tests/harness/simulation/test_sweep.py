@@ -30,7 +30,8 @@ PROMISED = Proconsul().promises(Options(nodes=("n1", "n2", "n3", "n4", "n5"), se
 WORKLOADS = tuple(name for name in workloads.registry() if name in PROMISED and name not in LONG)
 
 BY_DAY = (144, 502)
-"""They meet every fault, and find nine of the eleven bugs of `tests/support/mutants` that were tried with them."""
+"""They meet every fault, and find nine of the eleven bugs of `tests/support/mutants` that were tried with
+them."""
 
 
 def test_no_seed_breaks_proconsul(tmp_path: Path) -> None:

@@ -16,8 +16,8 @@ from splitbrain.harness.store import file_locks
 def test_a_lock_ends_with_its_process_whatever_ends_it(tmp_path: Path) -> None:
     path = tmp_path / "lock"
     program = (
-        "import sys; from splitbrain.harness import locks; file = open(sys.argv[1], 'wb');"
-        "print(locks.take(file), flush=True); sys.stdin.read()"
+        "import sys; from splitbrain.harness.store import file_locks; file = open(sys.argv[1], 'wb');"
+        "print(file_locks.take(file), flush=True); sys.stdin.read()"
     )
     argv = [sys.executable, "-c", program, str(path)]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:

@@ -9,8 +9,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from splitbrain.harness import assembly, command_line, registry
+from splitbrain.harness import assembly, registry
+from splitbrain.harness import options as run_options
 from splitbrain.harness.history import History, Op
+from splitbrain.harness.options import resolve
 from splitbrain.harness.store import SaidRecord
 from splitbrain.harness.systems import Exemption, Options, Promise, is_setting
 from splitbrain.harness.test import followers
@@ -128,8 +130,8 @@ def test_a_setting_that_would_be_ignored_is_refused(system: str, words: str, mes
 
 
 def record_of(words: str, workload: str) -> Any:
-    parsed = command_line.parsed([*words.split(), f"--workload={workload}", "--world=netns", "--seed=1"])
-    return command_line.record(parsed, workload, "none")
+    parsed = run_options.parsed([*words.split(), f"--workload={workload}", "--world=netns", "--seed=1"])
+    return resolve.record(parsed, workload, "none")
 
 
 def duplicate_after(kind: str) -> History:

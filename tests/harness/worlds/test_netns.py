@@ -115,7 +115,7 @@ def test_ctrl_c_reaches_the_harness_alone_so_that_it_can_heal_and_collect(
 def test_an_error_in_the_middle_of_opening_leaves_nothing(tmp_path: Path) -> None:
     def worlds() -> list[str]:
         children = Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()
-        return [pid for pid in children if "netns_init" in Path(f"/proc/{pid}/cmdline").read_text()]
+        return [pid for pid in children if "netns.hub" in Path(f"/proc/{pid}/cmdline").read_text()]
 
     async def scenario() -> None:
         (tmp_path / "n2").write_text("a file where a node's folder should be")
@@ -281,10 +281,10 @@ def test_too_many_nodes_and_repeated_names_are_refused(tmp_path: Path) -> None:
 
 def probe_after(preparation: str) -> str:
     """What the helper says of a machine that was prepared by this Python code."""
-    helper = "import sys; from splitbrain.harness.worlds import netns_init"
+    helper = "import sys; from splitbrain.harness.worlds.netns import hub"
     code = f"{preparation}\n{helper}\nsys.argv[1:] = ['probe']\n"
     probe = subprocess.run(
-        [sys.executable, "-c", f"{code}netns_init.main()"],
+        [sys.executable, "-c", f"{code}hub.main()"],
         env={**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, sys.path))},
         capture_output=True,
         text=True,
@@ -297,8 +297,8 @@ def probe_after(preparation: str) -> str:
 
 def test_it_says_when_user_namespaces_are_used_up() -> None:
     said = probe_after(
-        "from splitbrain.harness.worlds import linux, netns_init\n"
-        "netns_init._enter_user_namespace()\n"
+        "from splitbrain.harness.worlds import linux; from splitbrain.harness.worlds.netns import hub\n"
+        "hub._enter_user_namespace()\n"
         "open('/proc/sys/user/max_user_namespaces', 'w').write('0')"
     )
     assert "make a user namespace: " in said
@@ -307,8 +307,8 @@ def test_it_says_when_user_namespaces_are_used_up() -> None:
 
 def test_it_says_when_network_namespaces_are_used_up() -> None:
     said = probe_after(
-        "from splitbrain.harness.worlds import linux, netns_init\n"
-        "netns_init._enter_user_namespace()\n"
+        "from splitbrain.harness.worlds import linux; from splitbrain.harness.worlds.netns import hub\n"
+        "hub._enter_user_namespace()\n"
         "open('/proc/sys/user/max_net_namespaces', 'w').write('0')"
     )
     assert "make network, " in said

@@ -1,8 +1,8 @@
 """Raft's promises under loss, duplication, delay, crashes, pauses, partitions and changes of membership.
 
 `impl.simulation.raft.invariants` says what is verified at every step. Then everything is healed, and the
-cluster has to converge. That these checks can fail is shown by tests/support/mutants. SPLITBRAIN_NIGHTLY=1 searches
-deeper, and `python -m benchmarks.raft_seeds --seeds=0:100000` deeper still.
+cluster has to converge. That these checks can fail is shown by tests/support/mutants. SPLITBRAIN_NIGHTLY=1
+searches deeper, and `python -m benchmarks.raft_seeds --seeds=0:100000` deeper still.
 """
 
 from __future__ import annotations

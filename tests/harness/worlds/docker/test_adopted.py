@@ -17,7 +17,8 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness import command_line
+from splitbrain.harness import options as run_options
+from splitbrain.harness.options import resolve, validate
 from splitbrain.harness.worlds import Exit, SetupError, conformance
 from splitbrain.harness.worlds.conformance.suite import PATIENCE_SECONDS, PROBE_ARGUMENTS, Probes
 from splitbrain.harness.worlds.docker.adopted import AdoptedCluster, find
@@ -475,13 +476,13 @@ def test_containers_that_cannot_be_nodes_are_refused_with_the_remedy(
 
 
 def test_containers_need_no_world_beside_them_and_run_no_agent_but_their_own() -> None:
-    options = command_line.parser().parse_args(["--containers=a,b,c"])
-    command_line.choose_world(options)
-    assert command_line.value(options, "world") == "docker"
-    assert command_line.nodes(options) == ["n1", "n2", "n3"]
-    command_line.check(options)
+    options = run_options.parser().parse_args(["--containers=a,b,c"])
+    resolve.choose_world(options)
+    assert run_options.value(options, "world") == "docker"
+    assert resolve.nodes(options) == ["n1", "n2", "n3"]
+    validate.check(options)
     for other in ("--agent=mine", "--image=mine", "--world=netns", "--nodes=4", "--containers=a,b,a"):
-        wrong = command_line.parser().parse_args(["--containers=a,b,c", other])
-        command_line.choose_world(wrong)
-        with pytest.raises(command_line.WrongOption):
-            command_line.check(wrong)
+        wrong = run_options.parser().parse_args(["--containers=a,b,c", other])
+        resolve.choose_world(wrong)
+        with pytest.raises(run_options.WrongOption):
+            validate.check(wrong)

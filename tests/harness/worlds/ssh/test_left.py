@@ -27,10 +27,10 @@ import asyncio, sys
 from pathlib import Path
 from splitbrain.harness.worlds import Shape
 from splitbrain.harness.worlds.conformance import Probes
-from splitbrain.harness.worlds.ssh import keeper
+from splitbrain.harness.worlds.ssh import watchdog
 from splitbrain.harness.worlds.ssh.cluster import Ssh
 
-keeper.GONE_SECONDS = 2.0
+watchdog.GONE_SECONDS = 2.0
 
 async def main():
     world = Ssh()

@@ -158,10 +158,11 @@ def test_links_are_ordinary_again_when_the_harness_was_killed(
 NAMESPACES = """
 import asyncio, subprocess, sys
 from pathlib import Path
-from splitbrain.harness.worlds import Shape, conformance, netns_control
+from splitbrain.harness.worlds import Shape, conformance
+from splitbrain.harness.worlds.real import control
 from splitbrain.harness.worlds.netns.cluster import Netns
 
-netns_control._ANSWER_TIMEOUT_SECONDS = 300.0
+control._ANSWER_TIMEOUT_SECONDS = 300.0
 conformance.suite.SILENCE_SECONDS, conformance.suite.PATIENCE_SECONDS = 2.0, 60.0
 CHECKS = [
     "a_shape_changes_what_goes_over_the_named_directions_and_no_other",

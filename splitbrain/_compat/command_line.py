@@ -1,4 +1,4 @@
-"""An alias of the names in `harness.options`, for programs that import this path."""
+"""The names of `harness.command_line`, which are spread over `harness.options`."""
 
 from splitbrain.harness.options import (
     NIGHTLY,

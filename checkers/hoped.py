@@ -1,0 +1,3 @@
+"""The earlier name of `splitbrain.checkers.unpromised`."""
+
+from splitbrain.checkers.unpromised import *  # noqa: F403

@@ -1,0 +1,1 @@
+"""Keeps programs working that were written for earlier releases. docs/compatibility.md has the rules."""
