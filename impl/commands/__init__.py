@@ -32,7 +32,7 @@ from splitbrain.impl.commands._base import (
 def commands(word: str = "") -> dict[str, Command]:
     """Those that begin with this word, or all, by name."""
     stem = word.replace("-", "_")
-    modules = (one.name for one in pkgutil.iter_modules(__path__))
+    modules = (one.name for one in pkgutil.iter_modules(__path__) if not one.name.startswith("_"))
     found: Iterable[Command] = (
         command
         for name in modules

@@ -22,6 +22,7 @@ from tests.surface import surface
 RELEASE = Path(__file__).with_name("d0c180e")
 
 
+@pytest.mark.filterwarnings("ignore:splitbrain.harness.promise has moved:DeprecationWarning")
 def test_public_names_keep_their_signatures():
     assert surface.broken_names((RELEASE / "names.txt").read_text()) == []
 
