@@ -16,6 +16,8 @@ from splitbrain._compat import finder as _finder
 
 _finder.install()
 
+__version__ = "0.2.0"
+
 ROOT = Path(__file__).resolve().parents[1]
 """What has to be on the path of a process that is to import this package."""
 

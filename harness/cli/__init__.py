@@ -16,6 +16,7 @@
     splitbrain compare [--store=STORE] A B
     splitbrain clean [--keep=N] [STORE]
     splitbrain clean --machines
+    splitbrain --version
 
 Exit codes: 0 valid or allowed, 1 invalid, 2 unknown, 3 no liveness, 4 an agent crashed on its own, 5 set-up
 or injection failed, 64 wrong usage, 65 broken input, 70 a bug of splitbrain's own. With several inputs,
@@ -35,6 +36,7 @@ from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
+from splitbrain import __version__
 from splitbrain.harness.terminal import printable
 
 USAGE_ERROR = 64
@@ -82,6 +84,7 @@ def _parser() -> argparse.ArgumentParser:
         description="Test a system under faults; judge, export and clean the results of runs; find and "
         "shrink failures in the simulator.",
     )
+    parser.add_argument("--version", action="version", version=f"splitbrain {__version__}")
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
 
     test = commands.add_parser(

@@ -43,7 +43,7 @@ def missing() -> str | None:
     try:
         import selenium  # noqa: F401
     except ImportError:
-        return "selenium is not installed: pip install 'splitbrain[test]'"
+        return "selenium is not installed: pip install selenium"
     if not (shutil.which("chromium") and shutil.which("chromedriver")):
         return "there is no Chromium here: apt-get install chromium chromium-driver"
     return None

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import importlib.metadata
 import platform
 import subprocess
 from functools import cache
+
+from splitbrain import __version__
 
 CHECKOUT = "checkout"
 """The key of the current directory's commit among a run's versions."""
@@ -14,11 +15,7 @@ _GIT_SECONDS = 2.0
 
 def versions() -> dict[str, str]:
     """Return the versions of splitbrain, Python and the kernel, and the current directory's commit."""
-    try:
-        ours = importlib.metadata.version("splitbrain")
-    except importlib.metadata.PackageNotFoundError:
-        ours = "not installed"
-    known = {"splitbrain": ours, "python": platform.python_version(), "kernel": platform.release()}
+    known = {"splitbrain": __version__, "python": platform.python_version(), "kernel": platform.release()}
     return known | _checkout()
 
 

@@ -47,5 +47,5 @@ def lacking(programs: Mapping[str, str], packages: Mapping[str, str]) -> str | N
             return f"{program} is not installed: apt-get install {package}"
     for module, package in packages.items():
         if find_spec(module) is None:
-            return f"the library {package} is not installed: pip install 'splitbrain[systems]'"
+            return f"the library {package} is not installed: pip install '{package}'"
     return None

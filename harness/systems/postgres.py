@@ -101,7 +101,7 @@ class Postgres(System):
             return wrong
         if not glob(f"{FOLDERS}/postgres") and shutil.which((options.agent or ["postgres"])[0]) is None:
             return "postgres is not installed: apt-get install postgresql"
-        return lacking({}, {"psycopg": "psycopg"})
+        return lacking({}, {"psycopg": "psycopg[binary]"})
 
     def files(self, record: str) -> Sequence[str]:
         return ("pg_wal/*",) if record == "log" else ("**",)

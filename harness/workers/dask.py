@@ -16,7 +16,7 @@ def connect(address: str) -> Any:
     try:
         import distributed
     except ImportError as error:
-        raise NoCluster(f"--on={address}: needs Dask: pip install 'splitbrain[dask]'") from error
+        raise NoCluster(f"--on={address}: needs Dask: pip install distributed") from error
     client: Any = distributed.Client
     try:
         return client(address, timeout=_CONNECT_SECONDS, set_as_default=False)

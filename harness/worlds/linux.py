@@ -1,4 +1,7 @@
-"""The Linux system calls that namespaces need and Python 3.11 does not have.
+"""The Linux system calls that some supported Python does not have.
+
+Python 3.11 lacks those for namespaces. conda-forge builds every Python against an old kernel and C library,
+which leaves out the pidfd and memfd calls, among others (tests/packaging/test_portability.py has the list).
 
 Each raises OSError with the kernel's errno. Flag names and values are those of <sched.h> and <sys/mount.h>.
 """
@@ -30,11 +33,13 @@ _MNT_DETACH = 2
 _PR_SET_PDEATHSIG = 1
 _PR_SET_TIMERSLACK = 29
 
+_SYS_PIDFD_OPEN = 434  # on every architecture but Alpha and MIPS
+
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def _check(result: int, call: str) -> None:
-    if result != 0:
+    if result < 0:
         errno = ctypes.get_errno()
         raise OSError(errno, f"{call}: {os.strerror(errno)}")
 
@@ -58,6 +63,14 @@ def mount(source: str, target: str, kind: str | None, flags: int = 0, options: s
 def unmount(target: str) -> None:
     """Whoever uses what is mounted there keeps it until they are done."""
     _check(_libc.umount2(os.fsencode(target), _MNT_DETACH), f"unmount {target}")
+
+
+def pidfd_open(pid: int) -> int:
+    """Return a close-on-exec descriptor that becomes readable when the process exits."""
+    # glibc has a wrapper only since 2.36.
+    fd: int = _libc.syscall(ctypes.c_long(_SYS_PIDFD_OPEN), ctypes.c_long(pid), ctypes.c_long(0))
+    _check(fd, "pidfd_open")
+    return fd
 
 
 def prctl(option: int, value: int) -> None:

@@ -18,7 +18,7 @@ jobs:
         run: |
           sudo apt-get install --yes libnftables1
           sudo sysctl --write kernel.apparmor_restrict_unprivileged_userns=0
-          pip install splitbrain
+          pip install ./vendor/splitbrain-*.whl # or from a repository: git+URL@COMMIT
       - name: Fetch the nights before, which tell what is new
         uses: actions/cache/restore@v4
         with:

@@ -6,7 +6,7 @@ night:
   timeout: 2 hours # more than the plan's budget: the last runs and their failures are still looked into
   before_script:
     - apt-get update && apt-get install --yes libnftables1
-    - pip install splitbrain
+    - pip install ./vendor/splitbrain-*.whl # or from a repository: git+URL@COMMIT
   script:
     - splitbrain clean --keep=3 store || true # there is none in the first night
     - splitbrain night night.toml

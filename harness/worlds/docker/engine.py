@@ -49,9 +49,7 @@ class Engine:
         try:
             import docker
         except ModuleNotFoundError as error:
-            raise SetupError(
-                "the docker world needs the Docker SDK: pip install 'splitbrain[docker]'"
-            ) from error
+            raise SetupError("the docker world needs the Docker SDK: pip install docker") from error
         self._errors = docker.errors
         context = None if "DOCKER_HOST" in os.environ else docker.ContextAPI.get_current_context()
         self.url: str = os.environ["DOCKER_HOST"] if context is None else context.Host

@@ -30,7 +30,7 @@ from weakref import WeakSet
 
 from splitbrain import ROOT
 from splitbrain.harness.registry import WORLDS
-from splitbrain.harness.worlds import Completed, InjectionError, Link, SetupError, Shape, shapes
+from splitbrain.harness.worlds import Completed, InjectionError, Link, SetupError, Shape, linux, shapes
 from splitbrain.harness.worlds.links.reset import RESETS
 from splitbrain.harness.worlds.real import client_proxy, dial_guard
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
@@ -336,7 +336,7 @@ def _children(pid: int) -> list[int]:
 async def _await_end(process: subprocess.Popen[bytes]) -> None:
     loop = asyncio.get_running_loop()
     ended = asyncio.Event()
-    pidfd = os.pidfd_open(process.pid)
+    pidfd = linux.pidfd_open(process.pid)
     loop.add_reader(pidfd, ended.set)
     try:
         async with asyncio.timeout(_END_TIMEOUT_SECONDS):

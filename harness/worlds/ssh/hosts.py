@@ -51,7 +51,7 @@ def library() -> Any:
     try:
         import paramiko
     except ModuleNotFoundError as error:
-        raise SetupError("the ssh world needs paramiko: pip install 'splitbrain[ssh]'") from error
+        raise SetupError("the ssh world needs paramiko: pip install paramiko") from error
     # paramiko logs every closed port. It also raises every error that matters.
     logging.getLogger("paramiko").addHandler(logging.NullHandler())
     return paramiko

@@ -249,7 +249,7 @@ def test_an_engine_that_does_not_answer_or_refuses_this_user_is_told_with_the_re
     monkeypatch.setenv("DOCKER_HOST", "tcp://127.0.0.1:1")
     assert "(Connection refused): start it" in str(Docker().missing())
     monkeypatch.setitem(sys.modules, "docker", None)
-    assert "pip install 'splitbrain[docker]'" in str(Docker().missing())
+    assert "pip install docker" in str(Docker().missing())
 
 
 def test_an_image_that_nobody_has_and_a_program_that_is_in_none_are_told_with_the_remedy(
