@@ -16,8 +16,8 @@ from collections import Counter
 from random import Random
 
 from splitbrain.checkers.elle.transactions import Workload
-from tests.checkers.elle.agreement import MODELS, compared
-from tests.checkers.elle.small_histories import executed, invented
+from tests.support.elle.agreement import MODELS, compared
+from tests.support.elle.small_histories import executed, invented
 
 WORKLOADS: tuple[Workload, ...] = ("list-append", "rw-register")
 

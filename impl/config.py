@@ -35,6 +35,21 @@ takes it, nor anything behind it."""
 
 DNS_PORT = 8600
 
+NODE_ID_FILE = "node-id"
+"""The file in the data directory that holds the node's id."""
+
+_MESSAGE_LENGTH_MAX = 1000
+
+
+class BrokenConfig(Exception):
+    """A configuration is wrong: the message names the file, and the line or the key."""
+
+    def __init__(self, message: str) -> None:
+        """Keep the message to one short line, whatever the keys and values that it quotes."""
+        if len(message) > _MESSAGE_LENGTH_MAX:
+            message = f"{message[: _MESSAGE_LENGTH_MAX - 200]} ... {message[-195:]}"
+        super().__init__("".join(one if one.isprintable() else ascii(one)[1:-1] for one in message))
+
 
 @dataclass(frozen=True, kw_only=True)
 class DnsConfig:

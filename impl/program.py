@@ -24,13 +24,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
-from splitbrain.impl.config import AgentConfig
+from splitbrain.impl.config import AgentConfig, BrokenConfig
 from splitbrain.impl.dns import server as dns
 from splitbrain.impl.http.server import HttpServer, serve
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server.agent import Agent
-from splitbrain.impl.settings.load import BrokenConfig, UsageError, load, with_node_id
+from splitbrain.impl.settings.load import UsageError, load, with_node_id
 from splitbrain.impl.state import StateError
 from splitbrain.impl.storage import Corrupt, DiskFailed
 from splitbrain.impl.tls.settings import BrokenTls, Contexts

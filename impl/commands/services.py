@@ -15,7 +15,8 @@ from splitbrain.impl.commands._client import HTTP_FLAGS, Answered, Client
 
 def _of_files(files: Sequence[str]) -> list[Mapping[str, Any]]:
     """Raises Refused."""
-    from splitbrain.impl.settings.files import BrokenConfig, read
+    from splitbrain.impl.config import BrokenConfig
+    from splitbrain.impl.settings.files import read
 
     services: list[Mapping[str, Any]] = []
     for file in files:

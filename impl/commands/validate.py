@@ -9,7 +9,8 @@ from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongC
 
 
 def _validate(given: Given) -> None:
-    from splitbrain.impl.settings.load import BrokenConfig, UsageError, load
+    from splitbrain.impl.config import BrokenConfig
+    from splitbrain.impl.settings.load import UsageError, load
 
     if not given.words:
         raise WrongCommand("Must specify at least one config file or directory")

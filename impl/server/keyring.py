@@ -20,12 +20,11 @@ from base64 import b64decode, b64encode
 
 import msgspec
 
-from splitbrain.impl.config import AgentConfig
+from splitbrain.impl.config import AgentConfig, BrokenConfig
 from splitbrain.impl.gossip import Malformed, StreamReader, keys
 from splitbrain.impl.gossip.encryption import EncryptedStreamReader, KeyRefused, Keyring
 from splitbrain.impl.gossip.keys import KeyReport
 from splitbrain.impl.ports import Ports
-from splitbrain.impl.settings.load import BrokenConfig
 
 FILES = {"lan": "serf/local.keyring", "wan": "serf/remote.keyring"}
 

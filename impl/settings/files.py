@@ -17,6 +17,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.impl.config import BrokenConfig
 from splitbrain.impl.formats import hcl
 from splitbrain.impl.formats.durations import parse_duration
 from splitbrain.impl.settings.keys import KEYS, SECTIONS, Key, Kind, unknown
@@ -25,18 +26,7 @@ Settings = dict[str, Any]
 
 FORMATS = ("json", "hcl")
 FILE_BYTES_MAX = 16 << 20
-_MESSAGE_LENGTH_MAX = 1000
 _PROBLEMS_MAX = 20
-
-
-class BrokenConfig(Exception):
-    """A configuration is wrong: the message names the file, and the line or the key."""
-
-    def __init__(self, message: str) -> None:
-        """Keep the message to one short line, whatever the keys and values that it quotes."""
-        if len(message) > _MESSAGE_LENGTH_MAX:
-            message = f"{message[: _MESSAGE_LENGTH_MAX - 200]} ... {message[-195:]}"
-        super().__init__("".join(one if one.isprintable() else ascii(one)[1:-1] for one in message))
 
 
 def read(path: Path, form: str, warnings: list[str]) -> Iterator[Settings]:

@@ -22,9 +22,11 @@ from typing import Any, cast
 from splitbrain.impl.acl.config import AclConfig, DownPolicy, Secrets
 from splitbrain.impl.config import (
     LOG_LEVELS,
+    NODE_ID_FILE,
     REPLICATED_BYTES_MAX,
     SYSLOG_FACILITIES,
     AgentConfig,
+    BrokenConfig,
     DnsConfig,
     HttpConfig,
     LogConfig,
@@ -36,16 +38,14 @@ from splitbrain.impl.gossip import LAN, NAME_BYTES_MAX, WAN
 from splitbrain.impl.gossip import Config as GossipConfig
 from splitbrain.impl.net import address_templates, addresses
 from splitbrain.impl.ports import Ports
-from splitbrain.impl.settings.files import BrokenConfig, Settings, merge, parse, read
+from splitbrain.impl.settings.files import Settings, merge, parse, read
 from splitbrain.impl.settings.keys import KEYS, Key, Kind
 from splitbrain.impl.tls.settings import BrokenTls, TlsConfig
 from splitbrain.impl.tls.settings import read as read_tls
 from splitbrain.impl.watches.config import Watch, parse_watch
 
-__all__ = ["BrokenConfig", "UsageError", "load", "with_node_id"]
+__all__ = ["UsageError", "load", "with_node_id"]
 
-NODE_ID_FILE = "node-id"
-"""On the agent's disk."""
 
 MILLISECOND_NS = 1_000_000
 SECOND_NS = 1000 * MILLISECOND_NS

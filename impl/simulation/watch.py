@@ -12,11 +12,11 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from splitbrain.impl.config import NODE_ID_FILE
 from splitbrain.impl.gossip import Gossip
 from splitbrain.impl.program import Program
 from splitbrain.impl.raft import Raft
 from splitbrain.impl.server import bootstrap, recovery
-from splitbrain.impl.settings.load import NODE_ID_FILE
 from splitbrain.impl.simulation.effects import Effects, Ledger
 from splitbrain.impl.simulation.gossip.invariants import GossipInvariants
 from splitbrain.impl.simulation.raft.invariants import RaftInvariants

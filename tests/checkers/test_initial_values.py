@@ -12,8 +12,8 @@ from splitbrain.checkers.catalogue import checker_named, holding
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Verdict
-from tests.checkers.steps import Choices
-from tests.checkers.test_linearizable_oracle import EXHAUSTIVE, history_from, steps
+from tests.support.register_histories import EXHAUSTIVE, history_from, steps
+from tests.support.steps import Choices
 
 Record = Callable[..., History]
 

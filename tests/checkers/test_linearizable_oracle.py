@@ -1,14 +1,13 @@
 """The linearizability checker against an oracle that tries every order: small random histories of every
 kind. SPLITBRAIN_NIGHTLY=1 tries 100,000 of each."""
 
-import os
 import time
 from collections.abc import Callable
 from typing import Any
 
 import msgspec
 import numpy as np
-from hypothesis import HealthCheck, given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.checkers._common import describe
@@ -21,7 +20,6 @@ from splitbrain.checkers.linearizability._versioned import UNDECIDED, versions_o
 from splitbrain.checkers.linearizability._zones import SOUND, restrict, zones_of
 from splitbrain.checkers.linearizability.linearizable import Linearizable, register_problem
 from splitbrain.harness.history import History, Op, OpType
-from tests.checkers.steps import Choices, choices
 from tests.support.oracle import (
     Simulated,
     at_their_word,
@@ -31,56 +29,8 @@ from tests.support.oracle import (
     versioned_are_linearizable,
     without_the_accused,
 )
-
-NIGHTLY = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
-EXHAUSTIVE = settings(
-    max_examples=100_000 if NIGHTLY else 100,
-    deadline=None,
-    suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
-    derandomize=not NIGHTLY,
-)
-
-
-def steps(most: int = 26) -> st.SearchStrategy[Choices]:
-    return choices(clients=4, most=most, what=36, how=35)
-
-
-def history_from(choices: Choices, *, unique: bool, cas: bool, keys: int = 1) -> History:
-    """What the choices say, likely or not: an idle client begins something, a busy one completes it, or
-    crashes."""
-    events: list[Op] = []
-    busy: dict[int, Op] = {}
-    incarnation: dict[int, int] = {}
-    values: dict[Any, list[int]] = {key: [] for key in range(keys)}
-    for client, what, how in choices:
-        process = client + 4 * incarnation.setdefault(client, 0)
-        at = len(events)
-        if client not in busy:
-            key = how % keys
-            known = values[key]
-            f = ("read", "write", "cas")[what % (3 if cas else 2)]
-            new = len(events) if unique else what // 3 % 3
-            old = (known or [99])[how % max(len(known), 1)] if how % 5 else None
-            value = {"read": None, "write": new, "cas": [old, new]}[f]
-            if f != "read":
-                known.append(new)
-            op = Op(index=at, time=at, type="invoke", process=process, f=f, key=key, value=value)
-            busy[client] = op
-        else:
-            begun = busy.pop(client)
-            known = values[begun.key]
-            types: tuple[OpType, ...] = ("ok", "ok", "ok", "ok", "fail", "info")
-            kind = types[what % 6]
-            value = begun.value
-            if begun.f == "read" and kind == "ok":
-                # Mostly something recent, now and then anything.
-                value = None if not known or how % 7 == 0 else known[-1 - how % min(len(known), 3)]
-            op = Op(index=at, time=at, type=kind, process=process, f=begun.f, key=begun.key, value=value)
-            if kind == "info":
-                incarnation[client] += 1
-        events.append(op)
-    return History(events)
-
+from tests.support.register_histories import EXHAUSTIVE, history_from, steps
+from tests.support.steps import Choices
 
 Oracle = Callable[[History], bool]
 

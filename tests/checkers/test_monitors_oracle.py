@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.models import IMPOSSIBLE, UNKNOWN, Call, Model, model_named
 from splitbrain.harness.history import History, Op, OpType
-from tests.checkers.steps import Choices, choices
+from tests.support.steps import Choices, choices
 
 THOROUGH = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
 EXHAUSTIVE = settings(

@@ -15,7 +15,7 @@ from splitbrain.checkers.online_set import SetFollower
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Verdict, Violation
-from tests.checkers.steps import Choices, choices
+from tests.support.steps import Choices, choices
 
 Recorded = Callable[..., History]
 

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 
 from splitbrain.checkers.versions.sessions import GUARANTEES, SINGLE, Sessions
 from splitbrain.harness.history import History, Op, OpType
-from tests.checkers.steps import Choices, choices
 from tests.support.oracle import without_the_accused
+from tests.support.steps import Choices, choices
 
 Recorded = Callable[..., History]
 Row = tuple[Any, ...]

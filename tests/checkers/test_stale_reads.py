@@ -14,8 +14,8 @@ from splitbrain.checkers.versions.chances import chances
 from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Models, Verdict
-from tests.checkers.steps import Choices, choices
 from tests.support.oracle import Simulated, register_step, some_order
+from tests.support.steps import Choices, choices
 
 Recorded = Callable[..., History]
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 from pathlib import Path
 
@@ -12,11 +11,7 @@ from splitbrain.harness import store
 from splitbrain.harness.cli import main
 from splitbrain.harness.report.words import headline
 from splitbrain.harness.store import protocol_trace
-
-ROOT = Path(__file__).parents[2]
-COMMANDS = re.findall(
-    r"^splitbrain ((?:test|replay) .+)$", (ROOT / "docs" / "learn.md").read_text(), re.MULTILINE
-)
+from tests.support.lessons import COMMANDS, ROOT
 
 
 def lesson(

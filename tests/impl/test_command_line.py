@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.impl.config import AgentConfig
+from splitbrain.impl.config import AgentConfig, BrokenConfig
 from splitbrain.impl.gossip import LAN
 from splitbrain.impl.real_ports import SystemDisk, system_ports
 from splitbrain.impl.settings.keys import KEYS
-from splitbrain.impl.settings.load import BrokenConfig, UsageError, _agent_config, load, with_node_id
+from splitbrain.impl.settings.load import UsageError, _agent_config, load, with_node_id
 
 SECOND_NS = 1_000_000_000
 

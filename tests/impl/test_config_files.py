@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from splitbrain.impl.settings.load import BrokenConfig, UsageError, load
+from splitbrain.impl.config import BrokenConfig
+from splitbrain.impl.settings.load import UsageError, load
 
 TEXTS = {
     "hcl": '# Büro\nnode_name = "n7"\nnode_meta {\n  motd = <<END\nhello\nEND\n}\n',

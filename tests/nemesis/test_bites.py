@@ -23,7 +23,7 @@ from splitbrain.harness.worlds import Scarcity
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.real.disk_faults import DISKS
 from splitbrain.nemesis.process import Power
-from tests.nemesis.test_packages import ALL, Watched, on_cluster, package, starts
+from tests.support.nemeses import ALL, Watched, on_cluster, package, starts
 from tests.support.privileges import require_fuse
 
 # Disks

@@ -12,7 +12,7 @@ from splitbrain.harness.test import Environment, Nemesis
 from splitbrain.harness.worlds import PLENTY, Exit
 from splitbrain.nemesis.disk import Disk
 from splitbrain.nemesis.resources import KINDS, Resources
-from tests.nemesis.test_packages import Watched, on_cluster
+from tests.support.nemeses import Watched, on_cluster
 
 
 @pytest.mark.parametrize(

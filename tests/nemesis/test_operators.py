@@ -36,7 +36,7 @@ from splitbrain.nemesis.maintenance import OPERATION, Maintenance
 from splitbrain.nemesis.moments import AtMoment, Postponed
 from splitbrain.nemesis.process import Kill
 from splitbrain.nemesis.upgrade import Upgrade
-from tests.nemesis.test_packages import ALL, NODES, Watched, on_cluster, package, starts
+from tests.support.nemeses import ALL, NODES, Watched, on_cluster, package, starts
 
 UPGRADED = Options(nodes=NODES, servers=5, extra={"a": "1"}, upgrade_to=("next --fast", "b=2", "a=3"))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -18,75 +18,20 @@ from splitbrain.harness.faults import values
 from splitbrain.harness.faults.timeline import CHECK_OFFSETS
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.generator.simulate import invocations, perfect
-from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.memory import Memory as MemorySystem
 from splitbrain.harness.test import Environment, Package
-from splitbrain.harness.worlds import CAPABILITIES, Cluster, InjectionError, Link, Shape, Skew
-from splitbrain.harness.worlds.memory import MemoryCluster
+from splitbrain.harness.worlds import Cluster, InjectionError, Link, Shape, Skew
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.nemesis import NemesisError, targets
 from splitbrain.nemesis.network import KINDS
 from splitbrain.nemesis.partition import TARGETS as PARTITION_TARGETS
 from splitbrain.nemesis.targets import PROCESS_TARGETS
 from splitbrain.workloads.register import Register
+from tests.support.nemeses import ALL, NODES, Watched, on_cluster, package, starts
 
-ALL = frozenset(CAPABILITIES)
 SIMULATED = ALL - {"jitter", "corruption", "bandwidth", "protocols"}
 """What worlds can do whose links are no kernel's."""
-NODES = ("n1", "n2", "n3", "n4", "n5")
-
-
-def package(names: str, capabilities: frozenset[str] = ALL, nodes: int = 5, seconds: float = 15.0) -> Package:
-    return nemesis.package(
-        names, capabilities=capabilities, nodes=nodes, timing=nemesis.Timing(seconds), seed=1
-    )
-
-
-class Watched(MemoryCluster):
-    """A cluster that remembers what was done to it, and in which traps can be set."""
-
-    def __init__(self, nodes: tuple[str, ...], directory: Path) -> None:
-        super().__init__(nodes, directory)
-        self.cuts: list[frozenset[Link]] = []
-        self.traps: dict[str, Callable[[], None] | None] = {}
-        self.shapes: Mapping[Link, Shape] = {}
-        self.shaped: list[Mapping[Link, Shape]] = []
-        self.shaped_often = asyncio.Event()
-
-    async def set_trap(
-        self, node: str, step: Any, record: str, sprung: Callable[[], None] | None = None
-    ) -> None:
-        self.traps[node] = sprung
-
-    async def shape(self, links: Mapping[Link, Shape]) -> None:
-        self.shapes = links
-        self.shaped.append(links)
-        if len(self.shaped) == 4:
-            self.shaped_often.set()
-
-    async def reset(self, links: Any) -> int:
-        return len(set(links))
-
-    async def cut(self, links: Any) -> None:
-        self.cuts.append(frozenset(links))
-        await super().cut(self.cuts[-1])
-
-
-def on_cluster(
-    directory: Path,
-    work: Callable[[Watched, Environment], Coroutine[Any, Any, None]],
-    options: Options = Options(nodes=NODES, servers=5),  # noqa: B008
-) -> None:
-    """Do something with a running cluster."""
-
-    async def main() -> None:
-        cluster, system = Watched(options.nodes, directory), MemorySystem()
-        for node in options.nodes:
-            await system.start(cluster, options, node)
-        await work(cluster, Environment(cluster, system, options, Random(1)))
-
-    asyncio.run(main())
 
 
 def test_an_unknown_name_lists_the_known_ones() -> None:
@@ -656,12 +601,6 @@ def test_what_has_rotted_needs_no_disk_that_can_be_harmed(tmp_path: Path) -> Non
         assert await disks.invoke(environment, Operation("stop-disk")) == {"nodes": [*told["damaged"]]}
 
     on_cluster(tmp_path, work)
-
-
-def starts(made: Package) -> list[Op]:
-    """The orders by which a package's faults begin."""
-    events = invocations(perfect(gen.nemesis(made.generator)))
-    return [event for event in events if event.f.startswith("start-")]
 
 
 # --- Leaders, one after the other

@@ -16,7 +16,7 @@ from splitbrain.harness.simulation.sweep import Plan
 from splitbrain.harness.worlds.netns.cluster import NetnsCluster
 from splitbrain.harness.worlds.sim.cluster import SimCluster
 from splitbrain.harness.worlds.sim.network import Network
-from tests.checkers.test_faults import ALONE, CUT, HEAL, judge
+from tests.support.fault_histories import ALONE, CUT, HEAL, judge
 
 
 def record(nemesis, seed=1, workload="register", nodes=3, **fields):

@@ -10,7 +10,7 @@ import msgspec
 
 from splitbrain.harness.history import History, Op, OpType
 from splitbrain.harness.verdict import Evidence
-from tests.checkers.steps import Choices
+from tests.support.steps import Choices
 
 
 @dataclass

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from splitbrain.checkers.elle.analysis import Options, analyse
 from splitbrain.checkers.elle.transactions import Workload, from_history
 from splitbrain.harness.history import History, Op, OpType
-from tests.checkers.elle.brute_force import Oracle, Order, read_committed, serializable, snapshot_isolated
-from tests.checkers.elle.small_histories import hearsay, histories
+from tests.support.elle.brute_force import Oracle, Order, read_committed, serializable, snapshot_isolated
+from tests.support.elle.small_histories import hearsay, histories, history_of
 
 THOROUGH = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
 EXHAUSTIVE = settings(
@@ -58,15 +58,6 @@ def test_lists_are_accused_if_and_only_if_no_execution_explains_them(history: Hi
 @given(st.one_of(histories("rw-register"), hearsay("rw-register")))
 def test_registers_are_accused_if_and_only_if_no_execution_explains_them(history: History) -> None:
     agree(history, "rw-register")
-
-
-def history_of(*events: tuple[OpType, int, list[Any]]) -> History:
-    return History(
-        [
-            Op(index=at, time=at, type=type_, process=process, f="txn", value=value)
-            for at, (type_, process, value) in enumerate(events)
-        ]
-    )
 
 
 def test_a_violation_whichever_of_two_appends_nobody_read_was_first_is_found() -> None:

@@ -16,7 +16,7 @@ from splitbrain.checkers.elle.analysis import Options, analyse
 from splitbrain.checkers.elle.graph import Graph
 from splitbrain.checkers.elle.orders import Supposition, Write, refute
 from splitbrain.checkers.elle.transactions import from_history
-from tests.checkers.elle.test_oracle import history_of
+from tests.support.elle.small_histories import history_of
 
 Edge = tuple[int, int, int]
 ANY, NOT_IN_A_ROW = "G2", "G-nonadjacent"

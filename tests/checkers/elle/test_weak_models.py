@@ -27,10 +27,10 @@ from splitbrain.checkers.elle.guarantees import GUARANTEES, OF_PRAM, stronger
 from splitbrain.checkers.elle.transactions import Workload, from_history
 from splitbrain.checkers.elle.visibility import SIGHTS
 from splitbrain.harness.history import History
-from tests.checkers.elle.agreement import MODELS, compared
-from tests.checkers.elle.axioms import guaranteed, is_explained, single_operations
 from tests.checkers.elle.conftest import Analyse, Row
-from tests.checkers.elle.small_histories import executed, hearsay, histories
+from tests.support.elle.agreement import MODELS, compared
+from tests.support.elle.axioms import guaranteed, is_explained, single_operations
+from tests.support.elle.small_histories import executed, hearsay, histories
 
 THOROUGH = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
 EXHAUSTIVE = settings(

@@ -2,68 +2,12 @@
 
 from __future__ import annotations
 
-import shutil
-from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta
 from pathlib import Path
 
-import msgspec
 import pytest
 
-from splitbrain.harness import store
-from splitbrain.harness.assembly import checkers_of, test_of
-from splitbrain.harness.history import History, Op
-from splitbrain.harness.run import checking
-from splitbrain.harness.run.loop import run_in
-from splitbrain.harness.store import Results, TestRecord
-from splitbrain.harness.worlds.memory import Memory
-
-Real = tuple[str, str, str]
-"""Workload, nemesis, and what is wrong with the system: "", "loses writes" or "reads stale"."""
-Runs = Mapping[Real, tuple[TestRecord, Results]]
-
-FIRST = datetime.fromisoformat("2026-03-02T22:00:00+01:00")
-PLAN = [(workload, nemesis) for workload in ("set", "register") for nemesis in ("none", "partition")]
-"""What runs each night."""
-REAL: Sequence[Real] = [
-    *((workload, nemesis, "") for workload, nemesis in PLAN),
-    ("set", "none", "loses writes"),
-    ("set", "partition", "loses writes"),
-    ("register", "partition", "reads stale"),
-]
-
-
-class Unseen:
-    """Observes nothing."""
-
-    def phase(self, name: str) -> None: ...
-
-    def event(self, event: Op) -> None: ...
-
-
-def drive(real: Real, directory: Path) -> tuple[TestRecord, Results]:
-    """A real run, into this folder."""
-    workload, nemesis, wrong = real
-    record = TestRecord(
-        name=f"{workload}-{nemesis}", started="", seed=7, world="memory", system="memory", workload=workload,
-        command=["splitbrain", "test", "--system=memory", f"--workload={workload}", f"--nemesis={nemesis}",
-                 "--seed=7"],
-        nemesis=nemesis, nodes=["n1", "n2", "n3", "n4", "n5"], servers=5, agent=None, concurrency=10,
-        rate=500.0, time_limit=0.4, operation_timeout=1.0, marks=[],
-        promise="Linearizable: one table behind it all (harness/systems/memory.py).",
-        extra={"fault": "lose-writes"} if wrong == "loses writes" else {},
-        reads="stale" if wrong == "reads stale" else "consistent",
-    )  # fmt: skip
-    directory.mkdir()
-    problems = run_in(test_of(record), Memory(), directory, Unseen())
-    # What went wrong is the system's, and nothing that anybody asked for.
-    record = msgspec.structs.replace(record, extra={}, reads="consistent")
-    store.write_test(directory, record)
-    history = History.read(directory / "history.jsonl")
-    results = checking.judge(history, checkers_of(test_of(record)), problems)
-    store.write_results(directory, results)
-    return record, results
+from tests.support.nights import REAL, Nights, Runs, drive
 
 
 @pytest.fixture(scope="session")
@@ -73,38 +17,6 @@ def real(tmp_path_factory: pytest.TempPathFactory) -> Runs:
     with ThreadPoolExecutor() as pool:  # most of their time they wait
         folders = [folder / "-".join(one).replace(" ", "-") for one in REAL]
         return dict(zip(REAL, pool.map(drive, REAL, folders), strict=True))
-
-
-class Nights:
-    """A store in the making: each night runs the whole plan, on one version of the system."""
-
-    def __init__(self, root: Path, runs: Runs) -> None:
-        self.root = root
-        self._runs = runs
-        self.begins = FIRST
-
-    def night(self, version: str, *wrong: str) -> None:
-        """The next one. `wrong`: what is wrong with the system."""
-        for minute, (workload, nemesis) in enumerate(PLAN):
-            possible = [(workload, nemesis, one) for one in wrong if (workload, nemesis, one) in self._runs]
-            self.run(possible[0] if possible else (workload, nemesis, ""), version, minute)
-        self.begins += timedelta(days=1)
-
-    def run(self, real: Real, version: str, minute: int = 0) -> Path:
-        """One run, that many minutes after the night has begun."""
-        record, results = self._runs[real]
-        began = self.begins + timedelta(minutes=minute)
-        directory = self.root / record.name / began.strftime("%Y%m%dT%H%M%S")
-        directory.mkdir(parents=True)
-        started, versions = began.isoformat(), {"splitbrain": "0.1.0", "memory": version}
-        store.write_test(directory, msgspec.structs.replace(record, started=started, versions=versions))
-        store.write_results(directory, results)
-        (directory / "report.html").write_text("<!doctype html><title>A report</title>")
-        return directory
-
-    def delete(self, directory: Path) -> None:
-        """As `splitbrain clean` does."""
-        shutil.rmtree(directory)
 
 
 @pytest.fixture

@@ -11,9 +11,9 @@ import pytest
 from splitbrain.harness import index
 from splitbrain.harness.index import digests
 from splitbrain.harness.report import screenshot
-from tests.harness.index.conftest import Nights
 from tests.harness.index.many import runs
-from tests.harness.report.test_browser import CONTRAST
+from tests.support.nights import Nights
+from tests.support.pages import CONTRAST
 
 OPENED_MS_MAX = 1000
 """0.1 s on two cores that others use, too."""

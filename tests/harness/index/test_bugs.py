@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
 
 import pytest
 
-from splitbrain.harness import store
 from splitbrain.harness.index import digests, nights, words
 from splitbrain.harness.index.bugs import Bug, bugs
 from splitbrain.harness.index.digests import Digest
@@ -15,8 +13,7 @@ from splitbrain.harness.index.nights import Night
 from splitbrain.harness.index.view import view
 from splitbrain.harness.store import Outcome
 from splitbrain.harness.store import night as record
-from splitbrain.harness.store.night import EntryRecord, NightRecord, PlanRecord
-from tests.harness.index.conftest import Nights
+from tests.support.nights import Nights, entry, plan
 
 LOST, STALE = "Acknowledged writes were lost", "Stale reads"
 
@@ -203,20 +200,6 @@ def test_nothing_is_promised_of_what_has_not_run(
         assert words.headline(view(look(nights)))[0] == "No failure so far"
     finally:
         keeper.close()
-
-
-def entry(workload: str, **what: Any) -> EntryRecord:
-    return EntryRecord(system="memory", world="memory", workload=workload, nemesis="none", seed=7, **what)
-
-
-def plan(nights_: Nights, *entries: EntryRecord) -> None:
-    """Say that these were planned for the first night."""
-    folder = nights_.root / record.FOLDER / "20260302T220000"
-    folder.mkdir(parents=True)
-    told = NightRecord(
-        started="", plan=PlanRecord(path=None, text=""), budget_seconds=60, versions={}, entries=list(entries)
-    )
-    store.write(folder / "night.json", told)
 
 
 def look(nights_: Nights) -> nights.Store:

@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.harness import cli
 from splitbrain.harness.index.compare import unlike
-from tests.harness.index.conftest import Nights
+from tests.support.nights import Nights
 
 
 def compare(six_nights: Nights, one: str, other: str, capsys: pytest.CaptureFixture[str]) -> list[str]:

@@ -14,9 +14,8 @@ import pytest
 from splitbrain.harness import cli, index, store
 from splitbrain.harness.index import nights as index_nights
 from splitbrain.harness.store import night as record
-from tests.harness.index.conftest import Nights
-from tests.harness.index.test_bugs import entry, plan
-from tests.harness.index.test_page import text_of
+from tests.support.nights import Nights, entry, plan
+from tests.support.pages import text_of
 from tests.support.privileges import require_root
 
 ROOT = Path(__file__).parents[3]

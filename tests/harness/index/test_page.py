@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import subprocess
 import sys
-from html import unescape
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -14,13 +13,8 @@ import pytest
 
 from splitbrain.harness import cli, index, store
 from splitbrain.harness.store import StoreError
-from tests.harness.index.conftest import Nights
-
-
-def text_of(page: Path) -> str:
-    """What a page says."""
-    body = re.sub(r"<(script|style).*?</\1>|<[^>]*>", " ", page.read_text(), flags=re.DOTALL)
-    return " ".join(unescape(body).split())
+from tests.support.nights import Nights
+from tests.support.pages import text_of
 
 
 def test_the_page_says_what_is_new_what_goes_on_and_what_is_mended(six_nights: Nights) -> None:

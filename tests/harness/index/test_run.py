@@ -10,7 +10,7 @@ import pytest
 from splitbrain.harness import cli, index, registry
 from splitbrain.harness.assembly import test_of as assembled
 from splitbrain.harness.execution import execute
-from tests.harness.index.conftest import Runs
+from tests.support.nights import Runs
 
 
 def test_a_run_leaves_the_index_of_its_store(real: Runs, tmp_path: Path) -> None:

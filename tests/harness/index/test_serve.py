@@ -19,7 +19,7 @@ from splitbrain.harness import store
 from splitbrain.harness.history import Op, encode
 from splitbrain.harness.index.serve import server
 from splitbrain.harness.report import folder, screenshot
-from tests.harness.index.conftest import Nights
+from tests.support.nights import Nights
 
 
 @contextmanager

@@ -17,7 +17,7 @@ import pytest
 from splitbrain.harness.simulation.sweep import Plan, Seed, Tally, sweep
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store import runs
-from tests.harness.night.test_night import begin, last, plan
+from tests.support.night_command import begin, last, plan
 
 NIGHT = """
 [[runs]]

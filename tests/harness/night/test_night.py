@@ -22,9 +22,8 @@ from splitbrain.harness.simulation import shrink, sweep
 from splitbrain.harness.simulation.scenario import read, simulate, simulate_seed
 from splitbrain.harness.store import file_locks
 from splitbrain.harness.store import night as record
-from splitbrain.harness.store.night import EntryRecord, NightRecord
-
-ROOT = Path(__file__).resolve().parents[3]
+from splitbrain.harness.store.night import EntryRecord
+from tests.support.night_command import ROOT, begin, last, plan
 
 QUICK = """
 [[runs]]
@@ -35,17 +34,6 @@ time-limit = 1
 """
 
 
-def begin(cwd: Path, *arguments: str) -> subprocess.Popen[str]:
-    return subprocess.Popen(
-        [sys.executable, "-m", "splitbrain.harness.cli", "night", *arguments],
-        cwd=cwd,
-        env={**os.environ, "PYTHONPATH": os.pathsep.join([str(ROOT), str(cwd)])},
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        text=True,
-    )
-
-
 def run(cwd: Path, *arguments: str, expect: int) -> str:
     with begin(cwd, *arguments) as night:
         out, err = night.communicate(timeout=600)
@@ -53,20 +41,11 @@ def run(cwd: Path, *arguments: str, expect: int) -> str:
     return out + err
 
 
-def last(cwd: Path) -> NightRecord:
-    return record.read(record.nights(cwd / "store")[0])
-
-
 def wait_for(condition: Callable[[], bool]) -> None:
     deadline = time.monotonic() + 300
     while not condition():
         assert time.monotonic() < deadline
         time.sleep(0.02)
-
-
-def plan(cwd: Path, text: str) -> str:
-    (cwd / "night.toml").write_text(text)
-    return "night.toml"
 
 
 @pytest.mark.nightly

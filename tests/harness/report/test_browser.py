@@ -15,36 +15,14 @@ from splitbrain.harness.cli import main
 from splitbrain.harness.report import screenshot
 from splitbrain.harness.store import protocol_trace
 from splitbrain.harness.verdict import Evidence
-from tests.docs.test_lessons import COMMANDS
+from tests.support.lessons import COMMANDS
+from tests.support.pages import CONTRAST
 
 OPENED_SECONDS_MAX = 1.0
 """The issue of speed: until verdict and evidence are painted and the page is loaded."""
 DRAWN_SECONDS_MAX = 2.5
 """Until the last chart, far below the first screen, is drawn: about 1 s on two idle cores."""
 
-CONTRAST = """
-const shade = (colour) => {
-  const parts = colour.match(/[\\d.]+/g).map(Number).slice(0, 3).map((one) => one / 255)
-    .map((one) => one <= 0.03928 ? one / 12.92 : ((one + 0.055) / 1.055) ** 2.4);
-  return 0.2126 * parts[0] + 0.7152 * parts[1] + 0.0722 * parts[2];
-};
-const behind = (element) => {
-  for (let one = element; one; one = one.parentElement) {
-    const colour = getComputedStyle(one).backgroundColor;
-    if (!/, 0\\)$/.test(colour)) return colour;
-  }
-  return getComputedStyle(document.documentElement).backgroundColor;
-};
-const poor = [];
-for (const element of document.querySelectorAll("main *, header *")) {
-  const own = [...element.childNodes].some((node) => node.nodeType === 3 && node.textContent.trim());
-  if (!own || element.closest("svg, .chart, script") || !element.checkVisibility()) continue;
-  const [a, b] = [shade(getComputedStyle(element).color), shade(behind(element))];
-  const ratio = (Math.max(a, b) + 0.05) / (Math.min(a, b) + 0.05);
-  if (ratio < 4.5) poor.push(`${element.tagName}.${element.className}: ${ratio.toFixed(2)}`);
-}
-return [...new Set(poor)];
-"""
 
 pytestmark = pytest.mark.skipif(screenshot.missing() is not None, reason=str(screenshot.missing()))
 

@@ -12,7 +12,7 @@ from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.etcd import Etcd, EtcdKV
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import Cluster
-from tests.nemesis.test_packages import NODES, Watched, on_cluster
+from tests.support.nemeses import NODES, Watched, on_cluster
 
 
 class Booting(Etcd):

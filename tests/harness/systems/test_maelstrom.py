@@ -15,7 +15,7 @@ import pytest
 from splitbrain.checkers.counter import Counter
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.simulation.scenario import Fault, Scenario, play, read
+from splitbrain.harness.simulation.scenario import Fault, play, read
 from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.simulation.shrink import shrink
 from splitbrain.harness.store import Results, protocol_trace, read_results
@@ -25,13 +25,10 @@ from splitbrain.harness.systems.maelstrom.journal import Clock, Journal
 from splitbrain.harness.systems.maelstrom.services import Services
 from splitbrain.harness.systems.maelstrom.settings import Settings
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.workloads.echo import Echoes
+from tests.support.maelstrom import STRICT, real, scenario
 
 EXAMPLES = Path(__file__).parents[3] / "docs" / "examples" / "glomers"
-STRICT = Path(__file__).parent / "programs" / "strict.py"
-
-real = pytest.mark.skipif(Netns().missing() is not None, reason=str(Netns().missing()))
 
 
 def history(*rows: tuple[int, str, int, str, Any]) -> History:
@@ -53,12 +50,6 @@ def run(store: Path, agent: str, *options: str) -> Results:
         check=False,
     )
     return read_results((store / "latest").resolve())
-
-
-def scenario(workload: str, program: Path, *arguments: str, **fields: Any) -> Scenario:
-    agent = [sys.executable, str(program), *arguments]
-    fields = {"nodes": 3, "servers": 3, "concurrency": 3, "time_limit": 0.1, **fields}
-    return Scenario(system="maelstrom", world="netns", workload=workload, agent=agent, **fields)
 
 
 @real

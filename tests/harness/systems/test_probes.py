@@ -7,7 +7,7 @@ import pytest
 from splitbrain.harness.simulation.scenario import play
 from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.systems.maelstrom import Maelstrom
-from tests.harness.systems.test_maelstrom import STRICT, real, scenario
+from tests.support.maelstrom import STRICT, real, scenario
 
 
 @real

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.impl.commands._client import _tls
-from tests.impl.server.test_tls import Authority
+from tests.support.certificates import Authority
 
 
 @pytest.mark.parametrize(("value", "verifies"), [("", True), ("yes", True), ("true", True), ("False", False)])

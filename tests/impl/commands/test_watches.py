@@ -15,8 +15,9 @@ from typing import Any
 
 import pytest
 
-from splitbrain.impl.settings.load import BrokenConfig, load
-from tests.impl.server.test_tls import Authority
+from splitbrain.impl.config import BrokenConfig
+from splitbrain.impl.settings.load import load
+from tests.support.certificates import Authority
 
 TOKEN = "a-secret-token"
 

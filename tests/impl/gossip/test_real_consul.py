@@ -20,7 +20,7 @@ from splitbrain.impl.real_ports import SystemDisk, system_ports
 from splitbrain.impl.server.keyring import PoolKeys
 from splitbrain.impl.server.pool import Pool
 from splitbrain.impl.server.servers import lan_tags
-from tests.impl.server.conftest import eventually
+from tests.support.agents import eventually
 
 CONSUL = shutil.which("consul")
 

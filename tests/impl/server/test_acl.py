@@ -9,7 +9,6 @@ from typing import Any, cast
 
 import pytest
 
-from splitbrain.impl.acl.config import AclConfig, Secrets
 from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.features import catalog, kv, mesh, txn
 from splitbrain.impl.features.acl import endpoints
@@ -18,57 +17,20 @@ from splitbrain.impl.features.acl.leader_requests import (
     RESET_FILE,
     BootstrapTokens,
     DeleteToken,
-    SetPolicy,
     SetToken,
 )
-from splitbrain.impl.features.acl.rows import TOKENS, Policy, Token
+from splitbrain.impl.features.acl.rows import TOKENS, Token
 from splitbrain.impl.features.query.execution import Asked, FindHere
 from splitbrain.impl.features.query.rows import PreparedQuery, Put, Wanted
-from splitbrain.impl.requests import Code, Options, RequestFailed
+from splitbrain.impl.requests import Options, RequestFailed
 from splitbrain.impl.settings.load import load
 from tests.impl.http.conftest import Api
-from tests.impl.server.conftest import Cluster, ClusterFactory, Node
+from tests.support.acl import ACCESSOR, DENY, ROOT, SECRET, ask, make_token, ready, refused
+from tests.support.agents import ClusterFactory
 
 pytestmark = pytest.mark.anyio
 
-ROOT = "11111111-1111-4111-8111-111111111111"
-SECRET = "22222222-2222-4222-8222-222222222222"
-ACCESSOR = "33333333-3333-4333-8333-333333333333"
-POLICY = "44444444-4444-4444-8444-444444444444"
 MINUTE_NS = 60_000_000_000
-
-DENY = AclConfig(
-    enabled=True, default_allows=False, tokens=Secrets(initial_management=ROOT, agent=ROOT), token_ttl_ns=1
-)
-
-
-async def ask(node: Node, request: Any, token: str = ROOT, **options: Any) -> Any:
-    return (await node.agent.request(request, Options(token=token, **options))).result
-
-
-async def refused(node: Node, request: Any, token: str) -> str:
-    """Why."""
-    with pytest.raises(RequestFailed) as caught:
-        await ask(node, request, token)
-    assert caught.value.code is Code.DENIED
-    return str(caught.value)
-
-
-async def ready(cluster: Cluster, eventually: Callable[..., Any]) -> None:
-    """The first token counts everywhere."""
-
-    async def is_ready() -> bool:
-        try:
-            return all([await ask(node, kv.Set("a", b"1")) for node in cluster.nodes])
-        except RequestFailed:
-            return False
-
-    await eventually(is_ready, "the first token")
-
-
-async def make_token(node: Node, rules: str, **settings: Any) -> None:
-    await ask(node, SetPolicy(Policy(POLICY, "some", rules=rules), is_new=True))
-    await ask(node, SetToken(Token(ACCESSOR, SECRET), (Link(POLICY),), is_new=True, **settings))
 
 
 async def test_nobody_gets_in_without_a_token_or_with_one_that_was_deleted(

@@ -10,10 +10,11 @@ import pytest
 from hostile.sandbox import Sandbox
 from hostile.targets import HTTP, LAN, LOCKED, request
 
+from splitbrain.impl.config import BrokenConfig
 from splitbrain.impl.gossip import wire
 from splitbrain.impl.server.pool import EXCHANGES_MAX
-from splitbrain.impl.settings.load import BrokenConfig, load
-from tests.impl.server.test_tls import Authority
+from splitbrain.impl.settings.load import load
+from tests.support.certificates import Authority
 
 TOKEN = LOCKED["acl"].tokens.initial_management
 

@@ -5,21 +5,20 @@ from __future__ import annotations
 import asyncio
 import json
 from base64 import b64decode, b64encode
-from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, cast
 
 import pytest
 
-from splitbrain.impl.config import AgentConfig
+from splitbrain.impl.config import AgentConfig, BrokenConfig
 from splitbrain.impl.gossip import keys
-from splitbrain.impl.ports import Address, Listener, Ports
+from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.real_ports import SystemDisk, system_ports
 from splitbrain.impl.server.keyring import FILES, PoolKeys
-from splitbrain.impl.settings.load import BrokenConfig
 from tests.impl.http.conftest import Api
-from tests.impl.server.conftest import Node
+from tests.support.agents import Node
+from tests.support.wiretap import Tap
 
 pytestmark = pytest.mark.anyio
 
@@ -45,42 +44,6 @@ def kept(node: Node, pool: str = "lan") -> list[str]:
 def known(node: Node) -> dict[str, Any]:
     """The members, as the node knows them."""
     return {member.name: (member.address, member.tags) for member in node.agent.members()}
-
-
-class Tap:
-    """`ports.Network` that lets somebody hear all that arrives."""
-
-    def __init__(self, ports: Ports, heard: list[tuple[Address, bytes]]) -> None:
-        self._network = ports.network
-        self._heard = heard
-
-    def _tapped(self, factory: Callable[[], Any], address: Address) -> Callable[[], Any]:
-        def make() -> Any:
-            protocol = factory()
-            for name in ("data_received", "datagram_received"):
-                if hasattr(protocol, name):
-                    setattr(protocol, name, self._hearing(getattr(protocol, name), address))
-            return protocol
-
-        return make
-
-    def _hearing(self, receive: Callable[..., None], address: Address) -> Callable[..., None]:
-        def received(data: bytes, *source: Any) -> None:
-            self._heard.append((address, bytes(data)))
-            receive(data, *source)
-
-        return received
-
-    async def listen(self, factory: Callable[[], asyncio.Protocol], address: Address) -> Listener:
-        return await self._network.listen(self._tapped(factory, address), address)
-
-    async def connect(self, factory: Callable[[], asyncio.Protocol], address: Address) -> asyncio.Transport:
-        return await self._network.connect(self._tapped(factory, address), address)
-
-    async def datagrams(
-        self, factory: Callable[[], asyncio.DatagramProtocol], address: Address
-    ) -> asyncio.DatagramTransport:
-        return await self._network.datagrams(self._tapped(factory, address), address)
 
 
 async def test_keys_are_exchanged_everywhere_while_the_agents_run(cluster: Any, eventually: Any) -> None:

@@ -20,42 +20,14 @@ from splitbrain.impl.real_ports import system_ports
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server.bootstrap import Begin
 from splitbrain.impl.settings.files import checked
-from splitbrain.impl.tls.certificates import Pair, make_authority, make_certificate
 from splitbrain.impl.tls.settings import BrokenTls, Contexts, Door, TlsConfig, read
-from tests.impl.server.conftest import Node
-from tests.impl.server.test_keyring import Tap
+from tests.support.agents import Node
+from tests.support.certificates import Authority
+from tests.support.wiretap import Tap
 
 pytestmark = pytest.mark.anyio
 
 RPC, RAFT, TLS = b"\x00", b"\x01", b"\x03"
-
-
-class Authority:
-    """One that signs, and files of its certificates."""
-
-    def __init__(self, directory: Path, name: str) -> None:
-        self._directory = directory / name
-        self._directory.mkdir()
-        self._pair: Pair = make_authority(name, 10)
-        self.file = str(self._directory / "ca.pem")
-        Path(self.file).write_bytes(self._pair[0])
-
-    def sign(self, name: str, days: int = 10, addresses: tuple[str, ...] = ()) -> tuple[str, str]:
-        """The files of a certificate for this name, and of its key."""
-        made = make_certificate(self._pair, name, days, [name], addresses, both_ways=True)
-        paths = [self._directory / f"{name}-{days}{suffix}.pem" for suffix in ("", "-key")]
-        for path, data in zip(paths, made, strict=True):
-            path.write_bytes(data)
-        return str(paths[0]), str(paths[1])
-
-    def door(self, name: str, days: int = 10, **settings: Any) -> Door:
-        certificate, key = self.sign(name, days)
-        return Door(ca_file=self.file, cert_file=certificate, key_file=key, **settings)
-
-    def mutual(self, name: str = "server.dc1.consul", days: int = 10) -> TlsConfig:
-        """As an operator has it who leaves no door open."""
-        door = self.door(name, days, verify_incoming=True, verify_outgoing=True)
-        return TlsConfig(internal_rpc=door, verify_server_hostname=True)
 
 
 @pytest.fixture(scope="module")

@@ -37,8 +37,8 @@ from splitbrain.impl.requests import Code, Options, Reply, RequestFailed
 from splitbrain.impl.server import rpc
 from splitbrain.impl.server.routing import _Silent
 from tests.impl.http.conftest import Api
-from tests.impl.server.conftest import QUICK_GOSSIP, Cluster, Node, QuickRaft, Switch, eventually
-from tests.impl.server.test_acl import ACCESSOR, DENY, ROOT, SECRET, ask, make_token, ready, refused
+from tests.support.acl import ACCESSOR, DENY, ROOT, SECRET, ask, make_token, ready, refused
+from tests.support.agents import QUICK_GOSSIP, Cluster, Node, QuickRaft, Switch, eventually
 
 pytestmark = pytest.mark.anyio
 

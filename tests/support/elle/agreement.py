@@ -10,8 +10,8 @@ from splitbrain.checkers.elle.transactions import Workload, from_history
 from splitbrain.checkers.elle.visibility import SIGHTS
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Validity
-from tests.checkers.elle.axioms import guaranteed, keeps
-from tests.checkers.elle.brute_force import read_committed
+from tests.support.elle.axioms import guaranteed, keeps
+from tests.support.elle.brute_force import read_committed
 
 MODELS = ("read-committed", *SIGHTS, "prefix", *GUARANTEES)
 

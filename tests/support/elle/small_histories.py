@@ -207,3 +207,12 @@ def _told_of_registers(
         else:
             done.append(["r", key, random.choice([None, *orders[key]])])
     return done
+
+
+def history_of(*events: tuple[OpType, int, list[Any]]) -> History:
+    return History(
+        [
+            Op(index=at, time=at, type=type_, process=process, f="txn", value=value)
+            for at, (type_, process, value) in enumerate(events)
+        ]
+    )

@@ -12,7 +12,7 @@ from itertools import chain, combinations, pairwise, permutations
 from typing import Any, NamedTuple
 
 from splitbrain.harness.history import History
-from tests.checkers.elle.brute_force import Txn, transactions
+from tests.support.elle.brute_force import Txn, transactions
 
 NOBODY = -1
 

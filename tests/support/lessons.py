@@ -1,0 +1,11 @@
+"""The commands that docs/learn.md shows."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+COMMANDS = re.findall(
+    r"^splitbrain ((?:test|replay) .+)$", (ROOT / "docs" / "learn.md").read_text(), re.MULTILINE
+)
