@@ -1,7 +1,8 @@
 """The Linux system calls that some supported Python does not have.
 
 Python 3.11 lacks those for namespaces. conda-forge builds every Python against an old kernel and C library,
-which leaves out the pidfd and memfd calls, among others (tests/packaging/test_portability.py has the list).
+which leaves out pidfds, memfds and the `setsid` of `posix_spawn`, among others. The list is in
+tests/installation/test_portability.py.
 
 Each raises OSError with the kernel's errno. Flag names and values are those of <sched.h> and <sys/mount.h>.
 """
@@ -11,6 +12,8 @@ from __future__ import annotations
 import ctypes
 import os
 import signal
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 CLONE_NEWNS = 0x00020000
 CLONE_NEWUTS = 0x04000000
@@ -71,6 +74,14 @@ def pidfd_open(pid: int) -> int:
     fd: int = _libc.syscall(ctypes.c_long(_SYS_PIDFD_OPEN), ctypes.c_long(pid), ctypes.c_long(0))
     _check(fd, "pidfd_open")
     return fd
+
+
+def spawn_detached(argv: Sequence[str], env: Mapping[str, str], **options: Any) -> int:
+    """Call `os.posix_spawnp` for a process in its own session or, failing that, its own process group."""
+    try:
+        return os.posix_spawnp(argv[0], list(argv), env, setsid=True, **options)
+    except NotImplementedError:
+        return os.posix_spawnp(argv[0], list(argv), env, setpgroup=0, **options)
 
 
 def prctl(option: int, value: int) -> None:

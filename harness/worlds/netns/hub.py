@@ -334,12 +334,10 @@ class Hub:
             (os.POSIX_SPAWN_DUP2, sock, 3),
         ]
         with _in_network("/proc/self/ns/net" if at is None else self._networks[at]):
-            os.posix_spawnp(
-                argv[0],
+            linux.spawn_detached(
                 [*argv, "3"],
                 env,
                 file_actions=actions,
-                setsid=True,
                 setsigdef=(signal.SIGCHLD, *init.IGNORED_BY_PYTHON),
             )
 
