@@ -69,12 +69,27 @@ NUMBER = Limit("number", "a number", 1000, "digits")
 LINE = Limit("line", "a line", 64 << 20, "bytes", adjustable=True)
 UNPACKED = Limit("unpacked", "the unpacked size", 256 << 20, "bytes", adjustable=True)
 
-ALL = (NESTING, NUMBER, LINE, UNPACKED)
+NODES = Limit("nodes", "the number of nodes", 1000, "nodes", adjustable=True)
+SIMULATED_NODES = Limit("simulated-nodes", "the number of simulated nodes", 100, "nodes", adjustable=True)
+CLIENTS = Limit("clients", "the number of clients", 10_000, "clients", adjustable=True)
+SCHEDULE = Limit("schedule", "the schedule of faults", 1_000_000, "steps", adjustable=True)
+PLAN_SIZE = Limit("plan", "the plan", 1 << 20, "bytes", adjustable=True)
+PLAN_COMBINATIONS = Limit("combinations", "the product of the lists", 10_000, "combinations", adjustable=True)
+SCENARIO_SIZE = Limit("scenario", "the scenario", 256 << 20, "bytes", adjustable=True)
+SCENARIO_TIME = Limit("time", "the time", 1_000_000_000, "seconds")
+"""The sum of several such times still fits into 64 bits as nanoseconds."""
+LOG = Limit("log", "the log", 100 << 20, "bytes", adjustable=True)
+
+ALL = (
+    *(NESTING, NUMBER, LINE, UNPACKED),
+    *(NODES, SIMULATED_NODES, CLIENTS, SCHEDULE),
+    *(PLAN_SIZE, PLAN_COMBINATIONS, SCENARIO_SIZE, SCENARIO_TIME, LOG),
+)
 
 ORDINARY_COMPRESSION = 40
 """Data that is at most this many times its packed size may exceed `UNPACKED`: it is large, but no bomb."""
 
-OPTION_HELP = "change a limit on input, such as line=1G (docs/limits.md); may be repeated"
+OPTION_HELP = "change a limit, such as line=1G or log=1G (docs/limits.md); may be repeated"
 
 
 def check_unpacked(unpacked: int, packed: int, place: object) -> None:

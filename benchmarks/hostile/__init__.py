@@ -1,1 +1,4 @@
-"""Coverage-guided fuzzing of proconsul: `python -m benchmarks.hostile --help`."""
+"""Coverage-guided fuzzing.
+
+`python -m benchmarks.hostile` fuzzes proconsul, and `python -m benchmarks.hostile.readers` the file readers.
+"""
