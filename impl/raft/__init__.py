@@ -8,7 +8,7 @@ Rules
 3. The leader counts itself in a quorum only for entries that it has on disk.
 4. A broken invariant raises InvariantViolation with all the numbers; it is never worked around.
 
-The loop of a shell:
+`core.py` lists the files in reading order. The loop of a shell:
 
     raft.receive(message, now_ns)              # or tick, propose, read_index, ...
     while effects := raft.take():

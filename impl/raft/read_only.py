@@ -1,0 +1,62 @@
+"""Read-only requests (thesis section 6.4).
+
+`read_index` is linearizable whatever the clocks do. The leader notes its commit index and confirms its
+leadership with one round of heartbeats (`impl.raft.reads` queues the reads meanwhile).
+
+`lease_is_valid` saves that round, but depends on bounded clock drift. A follower that has heard the leader
+stays out of elections for the heartbeat timeout. So after a quorum answers a message, no other leader can be
+elected for that long. The lease runs from when the leader *sent* that message, and a pause of the leader does
+not extend it.
+"""
+
+from __future__ import annotations
+
+from splitbrain.impl.raft.errors import NotLeader
+from splitbrain.impl.raft.state import RaftState
+from splitbrain.impl.raft.types import LEADER
+
+
+class ReadOnly(RaftState):
+    """The leader's two ways to serve a read without writing to the log."""
+
+    def read_index(self, request: int, now_ns: int) -> None:
+        """Request an index at which a linearizable read may be served.
+
+        `request` is the caller's id for the read. It comes back in `Effects.reads` or `Effects.reads_failed`.
+        Raises NotLeader.
+        """
+        self._now_ns = now_ns
+        if self.role is not LEADER:
+            raise NotLeader(self.leader)
+        self._reads.waiting.append(request)
+
+    def _confirm_reads(self) -> None:
+        """Release the reads whose heartbeat round a quorum has answered."""
+        if self._reads.in_flight:
+            self._reads_confirmed += self._reads.confirm(self._confirmed_round())
+
+    def _confirmed_round(self) -> int:
+        """Return the latest heartbeat round that a quorum has answered. This server led when it began."""
+        return self._agreed(self._round, [progress.round for progress in self._voting_progress])
+
+    def lease_is_valid(self, now_ns: int) -> bool:
+        """Return whether a read may be served from the applied state without a round trip (thesis 6.4.1).
+
+        No other leader exists while a quorum has answered a message sent within the leader lease timeout. A
+        follower that rejects entries because its log differs counts too: it has heard the leader and stays
+        out of elections (4.2.3), even after a power cut. A server that rejects the term does not count; see
+        `_refuse_term`.
+
+        A new leader has all committed entries but may not have applied them. Its lease is therefore valid
+        only after it has applied an entry of its own term (6.4, steps 1 and 4).
+
+        There is no lease during a leadership transfer, because voters then do not wait for it to expire.
+        After an abandoned transfer, a delayed TimeoutNow can still break the lease. `read_index` is safe in
+        all cases.
+        """
+        if self.role is not LEADER or self.transfer_target is not None:
+            return False
+        if self.applied_index < self._own_term_index:
+            return False
+        sent = [progress.lease_ns for progress in self._voting_progress]
+        return self._agreed(now_ns, sent) > now_ns - self._config.leader_lease_timeout_ns

@@ -1,0 +1,84 @@
+"""Membership changes, one server at a time (thesis section 4.1).
+
+A configuration is a log entry. It takes effect on a server as soon as it is in that server's log, and is
+undone if the entry is truncated. `impl.raft.membership` defines the changes, and tracks which configuration
+applies at which index.
+"""
+
+from __future__ import annotations
+
+from splitbrain.impl.raft.errors import ConfigurationChangeRefused
+from splitbrain.impl.raft.membership import ConfigurationChange, changed, encode_configuration
+from splitbrain.impl.raft.messages import Configuration, Entry, EntryKind
+from splitbrain.impl.raft.replication import Replication
+
+
+class Reconfiguration(Replication):
+    """The operations that append a configuration to the log."""
+
+    def bootstrap(self, configuration: Configuration) -> None:
+        """Give a new cluster its first configuration, which must be equal on all servers that bootstrap.
+
+        The configuration becomes entry 1 with term 1 on each of them. A server that has already voted thus
+        has the same entry that it would receive from the leader. Raises ConfigurationChangeRefused if this
+        server already has a log.
+        """
+        if self._log.last_index:
+            raise ConfigurationChangeRefused(
+                f"server {self.id} is of a cluster already: term {self.term}, log up to {self.last_index}"
+            )
+        if not configuration.voters:
+            raise ConfigurationChangeRefused("a cluster needs a voter")
+        if self.term == 0:
+            self.term = 1
+            self._hard_state_changed()
+        first = Entry(1, 1, int(EntryKind.CONFIGURATION), encode_configuration(configuration))
+        self._log.append(first)
+        self._configurations.append(first)
+        self._use_latest_configuration()
+
+    def propose_configuration(self, change: ConfigurationChange, now_ns: int) -> int:
+        """Append a changed configuration, which takes effect at once, and return its index.
+
+        Raises NotLeader, LeadershipTransferInProgress or ConfigurationChangeRefused.
+        """
+        self._now_ns = now_ns
+        self._check_may_propose()
+        self._check_may_change_configuration()
+        return self._append_configuration(changed(self.configuration, change))
+
+    @property
+    def configuration_is_forced(self) -> bool:
+        """Whether the current configuration comes from an operator's recovery and is not in the log yet."""
+        return self._configurations.is_forced
+
+    def assert_configuration(self, now_ns: int) -> int:
+        """Append the current configuration so that it is replicated, and return its index.
+
+        Raises the same errors as `propose_configuration`.
+        """
+        self._now_ns = now_ns
+        self._check_may_propose()
+        self._check_may_change_configuration()
+        return self._append_configuration(self.configuration)
+
+    def _check_may_change_configuration(self) -> None:
+        """Allow one change at a time, and none before the leader has committed an entry of its term.
+
+        The second condition corrects the published algorithm (Ongaro, raft-dev, 2015-07-10: "bug in
+        single-server membership changes"). Without it, the changes of two leaders can have disjoint quorums.
+        """
+        if not self.own_term_is_committed:
+            raise ConfigurationChangeRefused(
+                "the leader has not yet committed an entry of its term; try again"
+            )
+        if self._configurations.latest_index > self.commit_index:
+            raise ConfigurationChangeRefused(
+                f"the change at {self._configurations.latest_index} is not yet committed; try again"
+            )
+
+    def _append_configuration(self, configuration: Configuration) -> int:
+        index = self._append(EntryKind.CONFIGURATION, encode_configuration(configuration))
+        self._configurations.append(self._log.slice(index, index)[0])
+        self._use_latest_configuration()
+        return index

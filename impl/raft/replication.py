@@ -1,0 +1,253 @@
+"""Log replication and commitment (Raft sections 5.3 and 5.4.2, thesis section 10.2).
+
+The leader sends entries together with the index and term of the entry before them. A follower accepts them
+only if it has that entry. Otherwise it rejects them with a hint, and the leader probes backward until the
+logs match. `impl.raft.progress` describes the states in which the leader tracks each follower.
+
+An entry is committed when a quorum has it on disk and it, or a later entry on that quorum, is from the
+leader's own term.
+"""
+
+from __future__ import annotations
+
+from splitbrain.impl.raft.errors import OtherEra
+from splitbrain.impl.raft.messages import AppendEntries, AppendReply, Entry, EntryKind
+from splitbrain.impl.raft.progress import PROBE, REPLICATE, SNAPSHOT, Progress
+from splitbrain.impl.raft.read_only import ReadOnly
+from splitbrain.impl.raft.snapshots import Snapshots
+from splitbrain.impl.raft.transfer import Transfer
+from splitbrain.impl.raft.types import NEVER_NS
+
+
+class Replication(Snapshots, ReadOnly, Transfer):
+    """Both sides of AppendEntries, and the commit rule."""
+
+    # ---- The leader
+
+    def _append(self, kind: EntryKind, data: bytes) -> int:
+        """Append an entry of the current term to the leader's log, and return its index."""
+        index = self._log.last_index + 1
+        self._log.append(Entry(index, self.term, int(kind), data))
+        return index
+
+    def _replicate(self) -> None:
+        """Send each follower the entries or the snapshot that it has not been sent yet."""
+        last_index = self._log.last_index
+        for progress in self._progress.values():
+            if progress.next_index > last_index:
+                continue
+            if progress.next_index <= self._log.base_index and progress.state is not SNAPSHOT:
+                self._maybe_send_snapshot(progress)
+            elif progress.state is REPLICATE:
+                self._replicate_to(progress)
+
+    def _replicate_to(self, progress: Progress) -> None:
+        """Send batches of entries to a follower, up to the limit of messages in flight."""
+        log, config = self._log, self._config
+        while progress.next_index <= log.last_index and len(progress.in_flight) < config.append_in_flight_max:
+            entries = log.batch(progress.next_index, config.append_entries_max, config.append_bytes_max)
+            self._send_entries(progress, entries)
+            progress.sent_through(entries[-1].index)
+
+    def _send_entries(self, progress: Progress, entries: tuple[Entry, ...]) -> None:
+        """Send an AppendEntries that starts at `progress.next_index`. An empty one is a heartbeat or probe.
+
+        If the previous entry is compacted, the message refers to index 0, where all logs match.
+        """
+        previous_index = progress.next_index - 1
+        previous_term = self._log.term_at(previous_index)
+        if previous_term is None:
+            previous_index = previous_term = 0
+        progress.commit_index_sent = min(self.commit_index, previous_index + len(entries))
+        self._send_now.append(
+            AppendEntries(
+                self.id,
+                progress.id,
+                self.term,
+                previous_index,
+                previous_term,
+                entries,
+                self.commit_index,
+                self._round,
+                self._now_ns,
+            )
+        )
+
+    def _on_append_reply(self, message: AppendReply) -> None:
+        progress = self._progress.get(message.source)
+        if message.term < self.term or progress is None:
+            return
+        progress.contact_ns = self._now_ns
+        progress.has_answered = True
+        if message.sent_ns is not None:
+            progress.lease_ns = max(progress.lease_ns, message.sent_ns)
+        if message.round > progress.round:
+            progress.round = message.round
+            self._confirm_reads()
+        if message.rejected:
+            self._back_up(progress, message)
+        else:
+            self._advance(progress, message.index)
+
+    def _advance(self, progress: Progress, index: int) -> None:
+        """Record that the follower has all entries up to `index` on disk."""
+        if index > self._log.last_index:
+            if self.era and index > progress.match_index:
+                # The follower was part of a recovery, but started after the others had elected a leader
+                # without its entries.
+                raise OtherEra(f"{progress.id} has entry {index}, and {self.id} leads without it")
+            raise self._violation(f"{progress.id} acknowledged entry {index}, which was never sent")
+        if index > progress.match_index:
+            progress.acknowledged(index)
+        state = progress.state
+        if (state is PROBE and index >= progress.next_index - 1) or (
+            state is SNAPSHOT and progress.needs_no_snapshot(self._log.base_index)
+        ):
+            progress.replicate()
+        if index > self.commit_index:
+            self._maybe_commit()
+        self._maybe_hand_over()
+
+    def _back_up(self, progress: Progress, message: AppendReply) -> None:
+        """Handle a rejection: probe again at the last index where the logs may match.
+
+        Rejections of messages sent before the latest probe or acknowledgement are stale, and are ignored.
+        """
+        if message.index == 0:
+            return
+        state = progress.state
+        if (
+            state is SNAPSHOT
+            or (state is REPLICATE and message.index <= progress.match_index)
+            or (state is PROBE and message.index != progress.next_index - 1)
+        ):
+            return
+        hint = min(message.hint_index, message.index - 1)
+        progress.probe(self._log.last_index_within(hint, message.hint_term) + 1)
+        self._send_entries(progress, ())
+
+    # ---- The follower
+
+    def _on_append_entries(self, message: AppendEntries) -> None:
+        if message.term < self.term:
+            self._refuse_term(message)
+            return
+        self._hear_leader(message.source)
+        log = self._log
+        if message.previous_index < log.base_index:
+            # Compacted entries are committed, so they match the leader's.
+            self._acknowledge(message, self.commit_index)
+        elif not self._matches(message):
+            if message.previous_index <= self.commit_index:
+                raise self._violation(
+                    f"the leader {message.source} has term {message.previous_term} at the committed entry "
+                    f"{message.previous_index} of term {log.term_at(message.previous_index)}"
+                )
+            hint = log.last_index_within(message.previous_index - 1, message.previous_term)
+            self._reject(message, max(hint, self.commit_index))
+        else:
+            if message.entries:
+                self._store(message.entries)
+            last_new_index = message.previous_index + len(message.entries)
+            self._commit_to(min(message.commit_index, last_new_index))
+            self._acknowledge(message, last_new_index)
+
+    def _matches(self, message: AppendEntries) -> bool:
+        """Return whether the log has the entry that precedes the new ones (the consistency check)."""
+        return self._log.term_at(message.previous_index) == message.previous_term
+
+    def _store(self, entries: tuple[Entry, ...]) -> None:
+        """Append the entries that the log lacks.
+
+        Only a conflict truncates the log, because the message may be a delayed one with fewer entries.
+        """
+        log = self._log
+        if entries[0].index <= log.last_index:
+            for position, entry in enumerate(entries):
+                term = log.term_at(entry.index)
+                if term != entry.term:
+                    if term is not None:
+                        self._truncate(entry.index)
+                    entries = entries[position:]
+                    break
+            else:
+                return
+        log.extend(entries)
+        # A generator would stop at the first configuration and skip the later ones.
+        if any([self._configurations.append(entry) for entry in entries]):  # noqa: C419
+            self._use_latest_configuration()
+
+    def _truncate(self, first: int) -> None:
+        """Drop the entries from index `first` on, which conflict with the leader's."""
+        if first <= self.commit_index:
+            raise self._violation(
+                f"the committed entry {first} of term {self._log.term_at(first)} is replaced"
+            )
+        self._log.truncate(first)
+        if self._configurations.truncate(first):
+            self._use_latest_configuration()
+
+    def _acknowledge(self, message: AppendEntries, index: int) -> None:
+        """Tell the leader that the logs match up to `index`, once those entries are on disk.
+
+        The response to a heartbeat does not wait for entries to be synced. It reports only those that already
+        are.
+        """
+        durable_index = self._log.synced_index
+        if self._hard_state_is_synced() and (not message.entries or index <= durable_index):
+            self._send_now.append(self._accepted(message, min(index, durable_index)))
+        else:
+            self._when_synced(self._accepted(message, index))
+
+    def _accepted(self, message: AppendEntries, index: int) -> AppendReply:
+        return AppendReply(self.id, message.source, self.term, False, index, message.round, message.sent_ns)
+
+    def _reject(self, message: AppendEntries, hint_index: int) -> None:
+        """Tell the leader that the logs differ after `hint_index`, and may match at it.
+
+        The leader's lease also counts rejections, so the response waits until the term is on disk. A server
+        that restarted without a term would consider itself new and vote at once.
+        """
+        reply = AppendReply(
+            self.id,
+            message.source,
+            self.term,
+            True,
+            message.previous_index,
+            message.round,
+            message.sent_ns,
+            hint_index,
+            self._log.term_at(hint_index) or 0,
+        )
+        if self._hard_state_is_synced():
+            self._send_now.append(reply)
+        else:
+            self._when_synced(reply)
+
+    # ---- Commitment
+
+    def _maybe_commit(self) -> None:
+        """Commit the entries that a quorum has on disk, if the last one is from this term (section 5.4.2)."""
+        index = self._agreed(
+            self._own_match_index(), [progress.match_index for progress in self._voting_progress]
+        )
+        if index > self.commit_index and self._may_commit(index):
+            self._commit_to(index)
+            self._tell_commit_ns = min(self._tell_commit_ns, self._now_ns + self._config.commit_timeout_ns)
+            if not self._is_voter and self._configurations.latest_index <= self.commit_index:
+                self._become_follower(self.term)  # It was removed or demoted (thesis section 4.2.2).
+
+    def _own_match_index(self) -> int:
+        """Return the leader's own match index, which covers only the entries on its disk."""
+        return self._log.synced_index
+
+    def _may_commit(self, index: int) -> bool:
+        """Return whether the entry is from the leader's term. Older ones are not committed by counting."""
+        return self._log.term_at(index) == self.term
+
+    def _tell_commit(self) -> None:
+        """Send the commit index to the followers that have not received it with entries."""
+        self._tell_commit_ns = NEVER_NS
+        for progress in self._progress.values():
+            if progress.commit_index_sent < self.commit_index:
+                self._send_entries(progress, ())

@@ -1,0 +1,140 @@
+"""Log compaction and the transfer of snapshots (Raft section 7).
+
+Each server takes its own snapshots: the shell stores one and then calls `compact`. If a follower needs an
+entry that the leader has compacted, the leader sends its snapshot instead, one chunk at a time. The follower
+answers each chunk with the offset that it needs next, and the last one with an ordinary acknowledgement.
+"""
+
+from __future__ import annotations
+
+from splitbrain.impl.raft.messages import AppendReply, Configuration, InstallSnapshot, Snapshot, SnapshotReply
+from splitbrain.impl.raft.progress import Progress
+from splitbrain.impl.raft.terms import Terms
+
+
+class Snapshots(Terms):
+    """Log compaction, and both sides of InstallSnapshot."""
+
+    # ---- Compaction
+
+    def compact(self, snapshot: Snapshot) -> None:
+        """Drop the log up to a snapshot that the caller has stored durably, except for the trailing entries.
+
+        A snapshot that is not newer than the current one is ignored. That happens when the leader's snapshot
+        arrives while the caller writes its own.
+        """
+        if snapshot.index <= self.snapshot_index():
+            return
+        if snapshot.index > self.applied_index:
+            raise self._violation(f"a snapshot at {snapshot.index}, applied only up to {self.applied_index}")
+        if snapshot.term != self._log.term_at(snapshot.index):
+            raise self._violation(
+                f"a snapshot at {snapshot.index} of term {snapshot.term}, but the entry there has term "
+                f"{self._log.term_at(snapshot.index)}"
+            )
+        self._snapshot = snapshot
+        self._configurations.compact(snapshot.index)
+        config = self._config
+        base_index = self._log.trailing_index(snapshot.index, config.trailing_entries, config.trailing_bytes)
+        if base_index > self._log.base_index:
+            self._log.compact(base_index)
+
+    def term_at(self, index: int) -> int:
+        """Return the term of the entry at `index`, to label a snapshot taken there."""
+        term = self._log.term_at(index)
+        if term is None:
+            raise self._violation(f"the term of entry {index} is wanted, which is not in the log")
+        return term
+
+    def configuration_at(self, index: int) -> Configuration:
+        """Return the configuration in force at `index`, to label a snapshot taken there."""
+        if not self.snapshot_index() <= index <= self._log.last_index:
+            raise self._violation(f"the configuration at {index} is wanted, which is not in the log")
+        return self._configurations.at(index)
+
+    def snapshot_index(self) -> int:
+        """Return the last index that the newest snapshot covers, or 0 if there is no snapshot."""
+        return 0 if self._snapshot is None else self._snapshot.index
+
+    # ---- The leader
+
+    def _maybe_send_snapshot(self, progress: Progress) -> None:
+        """Start sending the snapshot to a follower whose next entry is compacted, unless it is silent."""
+        if self._snapshot is None:
+            raise self._violation(f"the log is compacted to {self._log.base_index}, but there is no snapshot")
+        if self._is_alive(progress):
+            progress.send_snapshot(self._snapshot)
+            self._send_chunk(progress)
+
+    def _send_chunk(self, progress: Progress) -> None:
+        snapshot, offset = progress.snapshot, progress.snapshot_offset
+        assert snapshot is not None
+        end = offset + self._config.snapshot_chunk_bytes
+        progress.snapshot_sent_ns = self._now_ns
+        self._send_now.append(
+            InstallSnapshot(
+                self.id,
+                progress.id,
+                self.term,
+                snapshot.index,
+                snapshot.term,
+                snapshot.configuration,
+                offset,
+                snapshot.data[offset:end],
+                done=end >= len(snapshot.data),
+            )
+        )
+
+    def _on_snapshot_reply(self, message: SnapshotReply) -> None:
+        progress = self._progress.get(message.source)
+        if message.term < self.term or progress is None:
+            return
+        progress.contact_ns = self._now_ns
+        progress.has_answered = True
+        snapshot = progress.snapshot
+        if (
+            snapshot is not None
+            and snapshot.index == message.index
+            and message.offset != progress.snapshot_offset
+            and message.offset < len(snapshot.data)
+        ):
+            progress.snapshot_offset = message.offset
+            self._send_chunk(progress)
+
+    # ---- The follower
+
+    def _on_install_snapshot(self, message: InstallSnapshot) -> None:
+        if message.term < self.term:
+            self._refuse_term(message)
+            return
+        self._hear_leader(message.source)
+        if message.index > self.commit_index:
+            if self._describes_prefix(message):
+                self._commit_to(message.index)
+            else:
+                offset = self._assembly.add(message)
+                if offset is None:
+                    return
+                if not message.done or offset != message.offset + len(message.data):
+                    self._send_now.append(
+                        SnapshotReply(self.id, message.source, self.term, message.index, offset)
+                    )
+                    return
+                self._install(message, self._assembly.finish())
+        self._when_synced(AppendReply(self.id, message.source, self.term, False, self.commit_index))
+
+    def _describes_prefix(self, message: InstallSnapshot) -> bool:
+        """Return whether the log has the snapshot's last entry (Figure 13, step 6).
+
+        If so, the entries after it must stay: they may have been acknowledged and counted toward a commit.
+        """
+        return self._log.term_at(message.index) == message.index_term
+
+    def _install(self, message: InstallSnapshot, data: bytes) -> None:
+        """Discard the entire log and reset the state machine (Figure 13, steps 7 and 8)."""
+        snapshot = Snapshot(message.index, message.index_term, message.configuration, data)
+        self._snapshot = self._snapshot_received = snapshot
+        self._log.reset(snapshot.index, snapshot.term, self.commit_index)
+        self.commit_index = self._handed_index = snapshot.index
+        self._configurations.reset(snapshot.index, snapshot.configuration)
+        self._use_latest_configuration()

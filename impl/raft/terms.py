@@ -1,0 +1,102 @@
+"""Terms, and the return to the follower role (Raft section 5.1).
+
+A server that sees a higher term adopts it and becomes a follower. There are two exceptions. Pre-votes do not
+change any term. And a server that has heard a leader within the heartbeat timeout ignores requests for votes,
+unless they belong to a leadership transfer.
+
+An era is the range of terms that belongs to one manual recovery of the cluster (`impl.raft.membership`).
+Servers of different eras refuse each other's messages.
+"""
+
+from __future__ import annotations
+
+from splitbrain.impl.raft.errors import LeadershipTransferInProgress, NotLeader
+from splitbrain.impl.raft.messages import (
+    AppendEntries,
+    AppendReply,
+    InstallSnapshot,
+    Message,
+    PreVoteReply,
+    RequestPreVote,
+    RequestVote,
+    ServerId,
+    SnapshotReply,
+    VoteReply,
+)
+from splitbrain.impl.raft.state import RaftState
+from splitbrain.impl.raft.types import FOLLOWER, LEADER, NEVER_NS
+
+
+class Terms(RaftState):
+    """The rules that every role follows when it meets a term or a leader."""
+
+    def _may_change_eras_with(self, message: Message) -> bool:
+        """Return whether a message from another era is accepted.
+
+        A new server has no era until it has a leader. Servers that an operator recovered together accept each
+        other, since some of them may have been recovered twice.
+        """
+        is_new = self._log.last_index == 0 and not self.configuration.servers
+        is_answer = isinstance(message, AppendReply | SnapshotReply | PreVoteReply | VoteReply)
+        return (is_new and not is_answer) or message.source in self._recovered
+
+    def _meet_higher_term(self, message: Message) -> bool:
+        """Adopt the higher term of `message` if necessary, and return whether to handle the message."""
+        match message:
+            case RequestPreVote() | PreVoteReply(granted=True):
+                return True  # A pre-vote carries a term that has not started.
+            case RequestVote(transfer=False) if self._heard_leader_lately():
+                return False
+        self._become_follower(message.term)
+        return True
+
+    def _refuse_term(self, message: AppendEntries | InstallSnapshot) -> None:
+        """Tell the sender that its term is over.
+
+        The sender may be the leader of the current term when the response arrives. The response therefore has
+        no round, time or index, and cannot be mistaken for a response to a message of that term.
+        """
+        self._send_now.append(AppendReply(self.id, message.source, self.term, rejected=True, index=0))
+
+    def _become_follower(self, term: int) -> None:
+        """Become a follower in `term`, which is the current term or a later one."""
+        was, self.role = self.role, FOLLOWER
+        if term > self.term:
+            self.term = term
+            self.vote = None
+            self.leader = None
+            self._hard_state_changed()
+        if was is LEADER:
+            self.leader = None
+            self._progress = {}
+            self._voting_progress = []
+            self._reads_failed += self._reads.fail()
+            self._own_term_index = self._heartbeat_ns = self._tell_commit_ns = NEVER_NS
+            self._end_transfer()
+            self._restart_election_timer(self._config.heartbeat_timeout_ns)
+
+    def _end_transfer(self) -> None:
+        self.transfer_target = None
+        self._transfer_deadline_ns = NEVER_NS
+
+    def _hear_leader(self, source: ServerId) -> None:
+        """Record a message from the leader of the current term, and restart the election timer."""
+        if self.role is LEADER or (self.leader is not None and self.leader != source):
+            raise self._violation(f"two leaders in one term: {self.leader} and {source}")
+        if self.role is not FOLLOWER:
+            self._become_follower(self.term)
+        self.leader = source
+        self.leader_contact_ns = self._now_ns
+        self._restart_election_timer(self._config.heartbeat_timeout_ns)
+
+    def _heard_leader_lately(self) -> bool:
+        """Return whether a leader is active, so that this server ignores elections (thesis section 4.2.3)."""
+        if self.role is LEADER:
+            return True
+        return self._now_ns - self.leader_contact_ns < self._config.heartbeat_timeout_ns
+
+    def _check_may_propose(self) -> None:
+        if self.role is not LEADER:
+            raise NotLeader(self.leader)
+        if self.transfer_target is not None:
+            raise LeadershipTransferInProgress(f"handing over to {self.transfer_target}")

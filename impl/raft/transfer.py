@@ -1,0 +1,44 @@
+"""Leadership transfer (thesis section 3.10).
+
+The leader stops accepting proposals, brings the target up to date, and sends it TimeoutNow. The target then
+starts an election at once, without a pre-vote (`impl.raft.elections`).
+"""
+
+from __future__ import annotations
+
+from splitbrain.impl.raft.errors import TransferRefused
+from splitbrain.impl.raft.messages import ServerId, TimeoutNow
+from splitbrain.impl.raft.terms import Terms
+
+
+class Transfer(Terms):
+    """The leader's side of a leadership transfer."""
+
+    def transfer_leadership(self, target: ServerId | None, now_ns: int) -> None:
+        """Transfer leadership to `target`, or to the most up-to-date voter if it is None.
+
+        Proposals are refused until the transfer ends, for an election timeout at most. It has succeeded when
+        `role` changes, and has failed when `transfer_target` is None again on a server that still leads.
+        Raises NotLeader, LeadershipTransferInProgress or TransferRefused.
+        """
+        self._now_ns = now_ns
+        self._check_may_propose()
+        choice = [progress for progress in self._voting_progress if target in (None, progress.id)]
+        if not choice:
+            raise TransferRefused(f"{target or 'nobody'} is another voter of this cluster")
+        best = max(choice, key=lambda progress: (self._is_alive(progress), progress.match_index))
+        self.transfer_target = best.id
+        self._transfer_deadline_ns = now_ns + self._config.election_timeout_ns
+        self._maybe_hand_over()
+
+    def _maybe_hand_over(self) -> None:
+        """Tell the target to start an election once it has the whole log, and the whole log is committed.
+
+        With the whole log, the target can win. Waiting for the commit lets this leader report the outcome of
+        every proposal that it accepted.
+        """
+        if self.transfer_target is None or self.commit_index < self._log.last_index:
+            return
+        target = self._progress[self.transfer_target]
+        if target.match_index == self._log.last_index:
+            self._send_now.append(TimeoutNow(self.id, target.id, self.term))
