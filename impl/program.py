@@ -30,7 +30,8 @@ from splitbrain.impl.http.server import HttpServer, serve
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server.agent import Agent
-from splitbrain.impl.settings.load import UsageError, load, with_node_id
+from splitbrain.impl.settings.flags import UsageError
+from splitbrain.impl.settings.load import load, with_node_id
 from splitbrain.impl.state import StateError
 from splitbrain.impl.storage import Corrupt, DiskFailed
 from splitbrain.impl.tls.settings import BrokenTls, Contexts

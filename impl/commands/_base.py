@@ -1,7 +1,6 @@
 """What a command is: its name, its flags, and what it does. `impl.commands` has them all.
 
-Flags are read as Consul's are (Go's `flag`): they come before the arguments, `-name=value` or `-name value`,
-and a switch is `-name` or `-name=false`. The first word that is no flag ends them, and so does `--`.
+Flags come before the arguments, as in Consul (`impl.formats.flags`).
 
 Exit codes are Consul's: 0 if it is done, 1 if it is not, for whatever reason, and 127 if there is no such
 command.
@@ -17,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.impl.formats.durations import parse_duration
+from splitbrain.impl.formats.flags import MissingValue, UnknownFlag, parse_switch, pop_flags
 
 DONE, NOT_DONE, NO_SUCH_COMMAND = 0, 1, 127
 
@@ -51,18 +51,16 @@ class Flag:
     def read(self, text: str) -> str | int | bool:
         """Raises WrongCommand."""
         if isinstance(self.default, bool):
-            if text.lower() not in _SWITCH:
-                raise WrongCommand(f"-{self.name}: {text!r} is neither true nor false")
-            return _SWITCH[text.lower()]
+            try:
+                return parse_switch(text)
+            except ValueError as error:
+                raise WrongCommand(f"-{self.name}: {error}") from None
         if isinstance(self.default, int):
             try:
                 return int(text, 0)
             except ValueError:
                 raise WrongCommand(f"-{self.name}: {text!r} is not a whole number") from None
         return text
-
-
-_SWITCH = {"true": True, "t": True, "1": True, "false": False, "f": False, "0": False}
 
 
 FORMAT = Flag("format", "pretty, for people, or json, for programs.", "pretty", "format")
@@ -139,26 +137,18 @@ class Command:
             return Given({}, list(arguments))
         known = {flag.name: flag for flag in self.flags}
         values: dict[str, Any] = {flag.name: flag.default for flag in self.flags}
+        switches = [flag.name for flag in self.flags if isinstance(flag.default, bool)]
         rest = list(arguments)
-        while rest and rest[0].startswith("-") and rest[0] != "-":
-            word = rest.pop(0)
-            if word == "--":
-                break
-            if word in HELP:
-                raise HelpWanted
-            name, equals, text = word[2 if word.startswith("--") else 1 :].partition("=")
-            if name not in known:
-                raise WrongCommand(f"flag provided but not defined: -{name}")
-            flag = known[name]
-            if not equals:
-                if isinstance(flag.default, bool):
-                    text = "true"
-                elif rest:
-                    text = rest.pop(0)
-                else:
-                    raise WrongCommand(f"flag needs an argument: -{name}")
-            value = flag.read(text)
-            values[name] = (*values[name], value) if isinstance(flag.default, tuple) else value
+        try:
+            for name, text in pop_flags(rest, names=known, switches=switches):
+                value = known[name].read(text)
+                values[name] = (*values[name], value) if isinstance(known[name].default, tuple) else value
+        except UnknownFlag as error:
+            if error.argument in HELP:
+                raise HelpWanted from None
+            raise WrongCommand(f"flag provided but not defined: -{error.name}") from None
+        except MissingValue as error:
+            raise WrongCommand(f"flag needs an argument: -{error.name}") from None
         return Given(values, rest)
 
 

@@ -1,6 +1,6 @@
 """`proconsul agent`: run an agent on this machine.
 
-`impl.program` has its exit codes, `impl.settings.load` its flags.
+`impl.program` has its exit codes, `impl.settings.flags` its flags.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from splitbrain.impl.commands._base import HELP, Command, say
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.program import MACHINE_ERROR, OK, AgentFactory, Failed, Program, explain, program
 from splitbrain.impl.server.agent import Agent
-from splitbrain.impl.settings.load import usage
+from splitbrain.impl.settings.flags import usage
 from splitbrain.impl.telemetry import logs
 
 

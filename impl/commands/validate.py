@@ -10,7 +10,8 @@ from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongC
 
 def _validate(given: Given) -> None:
     from splitbrain.impl.config import BrokenConfig
-    from splitbrain.impl.settings.load import UsageError, load
+    from splitbrain.impl.settings.flags import UsageError
+    from splitbrain.impl.settings.load import load
 
     if not given.words:
         raise WrongCommand("Must specify at least one config file or directory")

@@ -1,1 +1,1 @@
-"""Formats that Consul takes from Go: HCL, durations, timestamps, regular expressions and archives."""
+"""Formats that Consul takes from Go: flags, HCL, durations, timestamps, regular expressions and archives."""

@@ -11,11 +11,10 @@ import ipaddress
 import os
 import re
 import socket
-import textwrap
 import uuid
 from base64 import b64decode
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import fields, replace
 from pathlib import Path
 from typing import Any, cast
 
@@ -39,123 +38,17 @@ from splitbrain.impl.gossip import Config as GossipConfig
 from splitbrain.impl.net import address_templates, addresses
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.settings.files import Settings, merge, parse, read
-from splitbrain.impl.settings.keys import KEYS, Key, Kind
+from splitbrain.impl.settings.flags import (
+    parse_flags,
+)
+from splitbrain.impl.settings.keys import KEYS
 from splitbrain.impl.tls.settings import BrokenTls, TlsConfig
 from splitbrain.impl.tls.settings import read as read_tls
 from splitbrain.impl.watches.config import Watch, parse_watch
 
-__all__ = ["UsageError", "load", "with_node_id"]
-
-
 MILLISECOND_NS = 1_000_000
 SECOND_NS = 1000 * MILLISECOND_NS
 YEAR_NS = 365 * 24 * 3600 * SECOND_NS
-
-
-class UsageError(Exception):
-    """The command line is wrong: the message names the flag and what it takes."""
-
-
-# --- Flags
-
-_FLAGS: Mapping[str, tuple[str, Key]] = {key.flag: (name, key) for name, key in KEYS.items() if key.flag}
-"""The flags that are keys of files as well, with these."""
-
-_OTHER_FLAGS: Mapping[str, Key] = {
-    "dev": Key(Kind.SWITCH, "Development mode: a single server on loopback that stores nothing"),
-    "config-file": Key(Kind.TEXTS, "Read this file, or all files of this directory"),
-    "config-dir": Key(Kind.TEXTS, "The same"),
-    "config-format": Key(Kind.TEXT, "json or hcl; overrides the files' extensions"),
-    "hcl": Key(Kind.TEXTS, "A fragment of HCL that overrides the configuration files"),
-}
-
-
-def usage() -> str:
-    """What `proconsul agent -help` prints."""
-    lines = ["Usage: proconsul agent [flags]", "", "Run an agent until it is stopped.", ""]
-    flags = {**_OTHER_FLAGS, **{flag: key for flag, (_, key) in _FLAGS.items()}}
-    for flag, key in sorted(flags.items()):
-        value = "" if key.kind is Kind.SWITCH else f"=<{_TAKES.get(key.kind, 'value')}>"
-        about = f"Without effect: {key.about}" if key.without else key.about
-        lines.append(f"  -{flag}{value}")
-        lines += textwrap.wrap(f"{about}.", 92, initial_indent="      ", subsequent_indent="      ")
-    return "\n".join(lines)
-
-
-_TAKES = {Kind.NUMBER: "number", Kind.DURATION: "duration", Kind.NAMED: "name:value"}
-
-
-@dataclass(frozen=True, slots=True)
-class CommandLine:
-    """What the flags say."""
-
-    settings: Settings
-    dev: bool = False
-    paths: Sequence[Path] = ()
-    """Files and directories of files."""
-    form: str = ""
-    pieces: Sequence[str] = field(default=())
-    """Of HCL."""
-
-
-def parse_flags(arguments: Sequence[str]) -> CommandLine:
-    """Raises UsageError."""
-    settings: Settings = {}
-    others: dict[str, list[str]] = {name: [] for name in _OTHER_FLAGS}
-    paths: list[Path] = []
-    remaining = list(arguments)
-    while remaining:
-        argument = remaining.pop(0)
-        flag, equals, value = argument.lstrip("-").partition("=")
-        if not argument.startswith("-") or not (flag in _FLAGS or flag in others):
-            raise UsageError(f"unknown flag {argument!r}: `proconsul agent -help` lists all flags")
-        name, key = _FLAGS.get(flag) or (flag, _OTHER_FLAGS[flag])
-        if key.kind is Kind.SWITCH:
-            value = value if equals else "true"
-        elif not equals:
-            if not remaining:
-                raise UsageError(f"flag -{flag} needs a value")
-            value = remaining.pop(0)
-        read = _flag_value(flag, key.kind, value)
-        if flag in ("config-file", "config-dir"):
-            paths.append(Path(value))
-        elif flag in others:
-            others[flag].append("" if read is False else value)
-        else:
-            settings = merge(settings, {name: read})
-    form = others["config-format"][-1:]
-    if form not in ([], ["json"], ["hcl"]):
-        raise UsageError(f"flag -config-format: {form[0]!r} is neither json nor hcl")
-    dev = bool("".join(others["dev"][-1:]))
-    return CommandLine(settings, dev, paths, "".join(form), others["hcl"])
-
-
-def _flag_value(flag: str, kind: Kind, text: str) -> Any:
-    match kind:
-        case Kind.SWITCH:
-            if text.lower() not in ("true", "false", "t", "f", "1", "0"):
-                raise UsageError(f"flag -{flag}: {text!r} is neither true nor false")
-            return text.lower() in ("true", "t", "1")
-        case Kind.NUMBER:
-            if not re.fullmatch(r"-?\d{1,18}", text):
-                raise UsageError(f"flag -{flag}: {text[:60]!r} is not a whole number of up to 18 digits")
-            return int(text)
-        case Kind.DURATION:
-            try:
-                parse_duration(text)
-            except ValueError as error:
-                raise UsageError(f"flag -{flag}: {error}") from None
-        case Kind.TEXTS:
-            return [text]
-        case Kind.NAMED:
-            name, colon, value = text.partition(":")
-            if not name or not colon:
-                raise UsageError(f"flag -{flag}: {text!r} is not KEY:VALUE")
-            return {name: value}
-    return text
-
-
-# --- Settings to an AgentConfig
 
 
 class _Reader:

@@ -15,8 +15,9 @@ import pytest
 from splitbrain.impl.config import AgentConfig, BrokenConfig
 from splitbrain.impl.gossip import LAN
 from splitbrain.impl.real_ports import SystemDisk, system_ports
+from splitbrain.impl.settings.flags import UsageError
 from splitbrain.impl.settings.keys import KEYS
-from splitbrain.impl.settings.load import UsageError, _agent_config, load, with_node_id
+from splitbrain.impl.settings.load import _agent_config, load, with_node_id
 
 SECOND_NS = 1_000_000_000
 
@@ -119,6 +120,9 @@ def test_servers_stop_and_clients_leave_when_they_are_told_to_end() -> None:
     [
         (["-nonsense"], "unknown flag '-nonsense'"),
         (["positional"], "unknown flag 'positional'"),
+        (["-dev", "--", "-server"], "unknown flag '-server'"),
+        (["---dev"], "unknown flag '---dev'"),
+        (["-config-format="], "flag -config-format: '' is neither json nor hcl"),
         (["-node"], "flag -node needs a value"),
         (["-bootstrap-expect=three"], "flag -bootstrap-expect: 'three' is not a whole number"),
         (["-server=perhaps"], "flag -server: 'perhaps' is neither true nor false"),

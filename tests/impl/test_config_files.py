@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from splitbrain.impl.config import BrokenConfig
-from splitbrain.impl.settings.load import UsageError, load
+from splitbrain.impl.settings.flags import UsageError
+from splitbrain.impl.settings.load import load
 
 TEXTS = {
     "hcl": '# Büro\nnode_name = "n7"\nnode_meta {\n  motd = <<END\nhello\nEND\n}\n',

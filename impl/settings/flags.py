@@ -1,0 +1,123 @@
+"""The flags of `proconsul agent`: their help text, and their values as settings."""
+
+from __future__ import annotations
+
+import re
+import textwrap
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from splitbrain.impl.formats.durations import parse_duration
+from splitbrain.impl.formats.flags import MissingValue, UnknownFlag, parse_switch, pop_flags
+from splitbrain.impl.settings.files import Settings, merge
+from splitbrain.impl.settings.keys import KEYS, Key, Kind
+
+
+class UsageError(Exception):
+    """The command line is wrong: the message names the flag and what it takes."""
+
+
+_FLAGS: Mapping[str, tuple[str, Key]] = {key.flag: (name, key) for name, key in KEYS.items() if key.flag}
+"""The flags that set a key of the configuration files: the name and definition of that key, by flag."""
+_OTHER_FLAGS: Mapping[str, Key] = {
+    "dev": Key(Kind.SWITCH, "Development mode: a single server on loopback that stores nothing"),
+    "config-file": Key(Kind.TEXTS, "Read this file, or all files of this directory"),
+    "config-dir": Key(Kind.TEXTS, "The same"),
+    "config-format": Key(Kind.TEXT, "json or hcl; overrides the files' extensions"),
+    "hcl": Key(Kind.TEXTS, "A fragment of HCL that overrides the configuration files"),
+}
+_ALL_FLAGS: Mapping[str, Key] = {**_OTHER_FLAGS, **{flag: key for flag, (_, key) in _FLAGS.items()}}
+_SWITCHES = frozenset(flag for flag, key in _ALL_FLAGS.items() if key.kind is Kind.SWITCH)
+_PLACEHOLDERS = {Kind.NUMBER: "number", Kind.DURATION: "duration", Kind.NAMED: "name:value"}
+
+
+def usage() -> str:
+    """Return the text that `proconsul agent -help` prints."""
+    lines = ["Usage: proconsul agent [flags]", "", "Run an agent until it is stopped.", ""]
+    for flag, key in sorted(_ALL_FLAGS.items()):
+        value = "" if key.kind is Kind.SWITCH else f"=<{_PLACEHOLDERS.get(key.kind, 'value')}>"
+        about = f"Without effect: {key.about}" if key.without else key.about
+        lines.append(f"  -{flag}{value}")
+        lines += textwrap.wrap(f"{about}.", 92, initial_indent="      ", subsequent_indent="      ")
+    return "\n".join(lines)
+
+
+@dataclass(frozen=True, slots=True)
+class CommandLine:
+    """The parsed flags of an agent."""
+
+    settings: Settings
+    dev: bool = False
+    paths: Sequence[Path] = ()
+    """Configuration files and directories, in the order given."""
+    form: str = ""
+    """The value of `-config-format`."""
+    pieces: Sequence[str] = ()
+    """The values of `-hcl`."""
+
+
+def parse_flags(arguments: Sequence[str]) -> CommandLine:
+    """Parse the arguments after `agent`. Raises UsageError."""
+    settings: Settings = {}
+    paths: list[Path] = []
+    pieces: list[str] = []
+    dev, form = False, None
+    for flag, text in _split(arguments):
+        try:
+            value = _parse_value(_ALL_FLAGS[flag].kind, text)
+        except ValueError as error:
+            raise UsageError(f"flag -{flag}: {error}") from None
+        match flag:
+            case "config-file" | "config-dir":
+                paths.append(Path(text))
+            case "config-format":
+                form = text
+            case "dev":
+                dev = value
+            case "hcl":
+                pieces.append(text)
+            case _:
+                settings = merge(settings, {_FLAGS[flag][0]: value})
+    if form not in (None, "json", "hcl"):
+        raise UsageError(f"flag -config-format: {form!r} is neither json nor hcl")
+    return CommandLine(settings, dev, paths, form or "", pieces)
+
+
+def _split(arguments: Sequence[str]) -> Iterator[tuple[str, str]]:
+    """Yield the name and text of each flag. An agent takes no other arguments."""
+    rest = list(arguments)
+    try:
+        yield from pop_flags(rest, names=_ALL_FLAGS, switches=_SWITCHES)
+    except UnknownFlag as error:
+        raise _unknown(error.argument) from None
+    except MissingValue as error:
+        raise UsageError(f"flag -{error.name} needs a value") from None
+    if rest:
+        raise _unknown(rest[0])
+
+
+def _unknown(argument: str) -> UsageError:
+    return UsageError(f"unknown flag {argument!r}: `proconsul agent -help` lists all flags")
+
+
+def _parse_value(kind: Kind, text: str) -> Any:
+    """Convert a flag's text to the value that a configuration file would have. Raises ValueError."""
+    match kind:
+        case Kind.SWITCH:
+            return parse_switch(text)
+        case Kind.NUMBER:
+            if not re.fullmatch(r"-?\d{1,18}", text):
+                raise ValueError(f"{text[:60]!r} is not a whole number of up to 18 digits")
+            return int(text)
+        case Kind.DURATION:
+            parse_duration(text)
+        case Kind.TEXTS:
+            return [text]
+        case Kind.NAMED:
+            name, colon, value = text.partition(":")
+            if not name or not colon:
+                raise ValueError(f"{text!r} is not KEY:VALUE")
+            return {name: value}
+    return text
