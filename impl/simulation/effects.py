@@ -12,14 +12,13 @@ A new session, a catalog entry or a prepared query is not reported: clients make
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Callable, Hashable
 from itertools import count
 from typing import Any, Protocol
 
 from splitbrain.impl import gossip
 from splitbrain.impl.features import catalog, kv, sessions
 from splitbrain.impl.features.events import Fire
-from splitbrain.impl.program import AgentFactory
 from splitbrain.impl.requests import DEFAULT, Options, Reply, Request
 from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.server.driver import Driver
@@ -45,11 +44,11 @@ class Effects:
         self._numbers = count()
         """Identify effects that happen on a single node."""
 
-    def agent(self, make: AgentFactory, node: str) -> AgentFactory:
+    def agent(self, make: Callable[..., Agent], node: str) -> Callable[..., Agent]:
         """Return a factory of the same agent, with observers."""
 
         def make_observed(*arguments: Any) -> Agent:
-            agent: Agent = make(*arguments, leadership=self._leadership(node))  # type: ignore[call-arg]
+            agent = make(*arguments, leadership=self._leadership(node))
             self._observe_requests(agent)
             self._observe_events(agent, node)
             self._observe_services(agent, node)
