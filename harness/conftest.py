@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from splitbrain.harness import plugin
+from splitbrain._compat import autoload
 
 
 def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
     # `pytest_plugins` is only for files that are read before the collection, and with `pytest .` this is not.
-    if not pluginmanager.is_registered(plugin):
-        pluginmanager.register(plugin, plugin.__name__)
+    if not autoload.is_loaded(pluginmanager):
+        autoload.load(pluginmanager)

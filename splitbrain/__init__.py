@@ -5,6 +5,8 @@ Beside these names, the checkers are there to be used, each from its own module
 (`splitbrain.harness.simulation.strategies`). All else may change.
 
 The folders that are at the top of the repository have in this one the names by which they are installed.
+
+PYTEST_DONT_REWRITE: without this word, pytest warns if the package was imported before pytest started.
 """
 
 from __future__ import annotations

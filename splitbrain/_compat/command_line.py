@@ -12,9 +12,11 @@ from splitbrain.harness.options import (
     parser,
     value,
 )
-from splitbrain.harness.options.rerun import TYPED, alone, program
+from splitbrain.harness.options.rerun import TYPED, alone, command, program, typed
 from splitbrain.harness.options.resolve import adopts, choose_world, nodes, places, record, world
 from splitbrain.harness.options.validate import check
+
+ADVICE = "has moved to splitbrain.harness.options"
 
 __all__ = (
     "NIGHTLY",
@@ -28,6 +30,7 @@ __all__ = (
     "changed",
     "check",
     "choose_world",
+    "command",
     "names",
     "nodes",
     "parsed",
@@ -35,6 +38,7 @@ __all__ = (
     "places",
     "program",
     "record",
+    "typed",
     "value",
     "world",
 )

@@ -1,7 +1,12 @@
-"""Imports moved modules by their old paths, with a DeprecationWarning that names the new one."""
+"""Imports modules and names by their old paths, with a DeprecationWarning that names the new one.
+
+An old path is an alias: both paths give the same module, so classes and exceptions exist once.
+`moved.py` has the tables. This module also runs on nodes, with Python 3.10 and the standard library alone.
+"""
 
 from __future__ import annotations
 
+import os
 import sys
 import warnings
 from collections.abc import Callable, Sequence
@@ -9,51 +14,181 @@ from importlib import import_module
 from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
 
-from splitbrain._compat.moved import MOVED
+from splitbrain._compat.moved import MOVED, MOVED_NAMES, TOP_LEVEL
+
+TYPE_CHECKING = False  # `typing` is slow to import
+if TYPE_CHECKING:
+    from typing import Any
 
 _PREFIX = "splitbrain."
+_WITH_MOVED_NAMES = frozenset(_PREFIX + name.rpartition(".")[0] for name in MOVED_NAMES)
 
 
-class _MovedModules:
-    """A finder and loader that makes an old path an alias of the new module, so each is loaded once."""
+class _Finder:
+    """Stands first in `sys.meta_path`, but asks the other finders before it serves an old path.
+
+    In the last place it would miss `harness` in a clone, which Python would load a second time.
+    """
 
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
-        if name.startswith(_PREFIX) and name.removeprefix(_PREFIX) in MOVED:
-            return ModuleSpec(name, self)  # type: ignore[arg-type]  # importlib.abc is slow to import
+        top, _, below = name.partition(".")
+        if top in TOP_LEVEL:
+            is_ours = _is_our_submodule(name) if below else path is None and self._is_unclaimed(name)
+            return _alias(name, name) if is_ours else None
+        if top != "splitbrain" or (below not in MOVED and name not in _WITH_MOVED_NAMES):
+            return None
+        spec = self._ask_others(name, path)
+        # A directory that holds only the bytecode of an earlier checkout has no origin.
+        if spec is None or spec.origin is None:
+            return _alias(name, below) if below in MOVED else None
+        if name in _WITH_MOVED_NAMES:
+            spec.loader = _ForwardingLoader(spec.loader)  # type: ignore[assignment]
+        return spec
+
+    def _ask_others(self, name: str, path: Sequence[str] | None) -> ModuleSpec | None:
+        others = [one for one in sys.meta_path if one is not self and hasattr(one, "find_spec")]
+        return next(filter(None, (one.find_spec(name, path) for one in others)), None)
+
+    def _is_unclaimed(self, name: str) -> bool:
+        """Whether the user has no module or package of this top-level name."""
+        spec = self._ask_others(name, None)
+        return spec is None or (_is_in_clone(spec.origin) and not _is_pytest_collecting())
+
+
+FINDER = _Finder()
+
+
+def _is_in_clone(init_file: str | None) -> bool:
+    """Whether this is the `__init__.py` of a top-level directory of splitbrain's repository."""
+    if init_file is None or os.path.basename(init_file) != "__init__.py":
+        return False
+    root = os.path.dirname(os.path.dirname(init_file))
+    return os.path.isfile(os.path.join(root, "splitbrain", "_compat", "moved.py"))
+
+
+def _is_pytest_collecting() -> bool:
+    """Whether pytest is importing a file by its path, as `pytest harness/` does. It wants that very file."""
+    machinery = (__name__, "splitbrain-compat.pth", "importlib", "_frozen_importlib")
+    frame = sys._getframe()
+    while frame.f_back and frame.f_globals.get("__name__", "").startswith(machinery):
+        frame = frame.f_back
+    return frame.f_globals.get("__name__") == "_pytest.pathlib"
+
+
+def _is_our_submodule(name: str) -> bool:
+    if name in ("harness.conftest", "harness.test_promises"):  # pytest loads these itself
+        return False
+    top = name.partition(".")[0]
+    package = sys.modules.get(top)
+    return getattr(package, "__name__", None) == _PREFIX + top or _is_in_clone(
+        getattr(package, "__file__", None)
+    )
+
+
+def _alias(old: str, path: str) -> ModuleSpec | None:
+    """Return the spec that serves `old` by the module which has `path` below `splitbrain`, or once had it."""
+    from importlib.util import find_spec
+
+    if old == path:
+        new = find_spec(_PREFIX + path)
+        if new is not None and isinstance(new.loader, _AliasLoader):
+            new = new.loader.new
+    else:
+        new = find_spec(_PREFIX + MOVED[path])
+    if new is None:
         return None
+    # `python -m`, `pytest --pyargs` and the simulator read these without importing the module.
+    spec = ModuleSpec(old, _AliasLoader(new), origin=new.origin)  # type: ignore[arg-type]
+    spec.submodule_search_locations = new.submodule_search_locations
+    return spec
+
+
+class _AliasLoader:
+    """Puts the new module into `sys.modules` under the old name."""
+
+    def __init__(self, new: ModuleSpec) -> None:
+        self.new = new
 
     def create_module(self, spec: ModuleSpec) -> None:
         return None
 
     def exec_module(self, module: ModuleType) -> None:
-        old = module.__name__
-        new = _new_path(old)
-        warnings.warn(f"{old} has moved to {new}", DeprecationWarning, stacklevel=2)
-        sys.modules[old] = import_module(new)
+        old, new = module.__name__, self.new.name
+        loaded = import_module(new)
+        if new in _WITH_MOVED_NAMES:  # pytest's import hook may have loaded it
+            vars(loaded).setdefault("__getattr__", forward_names(new))
+        if old.partition(".")[0] == "harness":
+            import_module(f"{__package__}.adapters").restore_members()
+        # The stand-ins in this package name their own replacements.
+        advice = loaded.ADVICE if new.startswith(f"{__package__}.") else f"has moved to {new}"
+        warnings.warn(f"{old} {advice}", DeprecationWarning, stacklevel=2)
+        sys.modules[old] = loaded
+
+    def get_code(self, name: str) -> Any:
+        """Return the code that `python -m` runs."""
+        return self.new.loader.get_code(self.new.name)  # type: ignore[union-attr]
+
+
+class _ForwardingLoader:
+    """Gives a new module the `__getattr__` for its moved names, and leaves the rest to its own loader."""
+
+    def __init__(self, loader: Any) -> None:
+        self._loader = loader
+
+    def create_module(self, spec: ModuleSpec) -> ModuleType:
+        spec.loader = self._loader
+        module = ModuleType(spec.name)
+        vars(module)["__getattr__"] = forward_names(spec.name)
+        return module
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._loader, name)
 
 
 def install() -> None:
-    """Serve the old paths, after every other finder."""
-    sys.meta_path.append(_MovedModules())
+    """Serve the old paths."""
+    if FINDER not in sys.meta_path:
+        sys.meta_path.insert(0, FINDER)
+    stop_assertion_rewriting()
 
 
-def forward_names(package: str) -> Callable[[str], object]:
-    """Return the `__getattr__` of a package that took the path of a module, which finds that module's
-    names."""
+def stop_assertion_rewriting() -> None:
+    """Keep pytest from rewriting the `assert` statements of this package.
+
+    pytest does that to every package with a plugin entry point, and has no public way to opt out. Rewriting
+    is slow, and Numba cannot compile its result.
+    """
+    for hook in sys.meta_path:
+        if "splitbrain" in getattr(hook, "_must_rewrite", ()):
+            hook._must_rewrite.discard("splitbrain")  # type: ignore[attr-defined]
+            getattr(hook, "_marked_for_rewrite_cache", {}).clear()
+
+
+def forward_names(module: str) -> Callable[[str], object]:
+    """Return a `__getattr__` that finds the module's moved names.
+
+    For a package that took the path of a module, these include all names of that module.
+    """
+    path = module.removeprefix(_PREFIX)
 
     def find(name: str) -> object:
-        # `from package import submodule` asks for the attribute before it imports the submodule.
-        if not name.startswith("__") and not PathFinder.find_spec(name, sys.modules[package].__path__):
-            new = _new_path(package)
-            if hasattr(module := import_module(new), name):
-                warnings.warn(f"{package}.{name} has moved to {new}", DeprecationWarning, stacklevel=2)
-                return getattr(module, name)
-        raise AttributeError(f"module {package!r} has no attribute {name!r}")
+        new = MOVED_NAMES.get(f"{path}.{name}") or _find_in_replaced_module(path, name)
+        if new is None:
+            raise AttributeError(f"module {module!r} has no attribute {name!r}")
+        warnings.warn(f"{module}.{name} has moved to {_PREFIX}{new}", DeprecationWarning, stacklevel=2)
+        place, _, new_name = new.rpartition(".")
+        return getattr(import_module(_PREFIX + place), new_name)
 
     return find
 
 
-def _new_path(old: str) -> str:
-    return _PREFIX + MOVED[old.removeprefix(_PREFIX)]
+def _find_in_replaced_module(package: str, name: str) -> str | None:
+    if package not in MOVED or name.startswith("__"):
+        return None
+    # `from package import submodule` asks for the attribute before it imports the submodule.
+    if PathFinder.find_spec(name, sys.modules[_PREFIX + package].__path__):
+        return None
+    new = f"{MOVED[package]}.{name}"
+    return MOVED_NAMES.get(new) or (new if hasattr(import_module(_PREFIX + MOVED[package]), name) else None)

@@ -1,0 +1,119 @@
+"""Runs adapters written for ba1630d, which define `System.promise` and call `Cluster.directory`.
+
+The classes get these members only in a program that imports `harness` without the prefix.
+"""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Iterator, Mapping
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from splitbrain import workloads
+from splitbrain.harness.systems import Options, Promise, System
+from splitbrain.harness.test import Workload
+from splitbrain.harness.worlds import Cluster, Limited
+from splitbrain.harness.worlds.sim.cluster import SimCluster
+
+_OLD_WORKLOADS = ("register", "set", "session", "watch", "append", "wr", "gossip")
+
+_WEAKER_MODELS = {
+    **{(name, "stale"): "consistent-prefix" for name in ("register", "set", "session", "watch")},
+    **{(name, "default"): "consistent-prefix" for name in ("set", "session")},
+    **{(name, reads): "serializable" for name in ("append", "wr") for reads in ("default", "stale")},
+}
+"""By workload and `--reads`. In ba1630d the workload chose the model, and an adapter gave only a sentence."""
+
+
+@cache
+def restore_members() -> None:
+    """Give systems `promise` and clusters `directory`."""
+
+    def init_subclass(cls: Any, **arguments: Any) -> None:
+        super(System, cls).__init_subclass__(**arguments)  # type: ignore[misc]
+        _bridge_promises(cls)
+
+    System.__init_subclass__ = classmethod(init_subclass)  # type: ignore[assignment,method-assign]
+    for system in _subclasses(System):
+        _bridge_promises(system)
+    for cluster in (Limited, SimCluster):  # the bases of all built-in clusters
+        cluster.directory = _directory  # type: ignore[union-attr]
+
+
+def _subclasses(base: type) -> Iterator[Any]:
+    for child in base.__subclasses__():
+        yield child
+        yield from _subclasses(child)
+
+
+def _bridge_promises(cls: Any) -> None:
+    """Define whichever of `promise` and `promises` the class lacks in terms of the other."""
+
+    def promise(self: System, workload: str, options: Options) -> str | None:
+        warnings.warn("System.promise is deprecated: use System.promises", DeprecationWarning, stacklevel=2)
+        found = cls.promises(self, options).get(workload)
+        return None if found is None else _Sentence(found)
+
+    def promises(self: System, options: Options) -> Mapping[str, Promise]:
+        return _Promises(cls, self, options)
+
+    defined = {"promise", "promises"} & vars(cls).keys()
+    if defined == {"promises"}:
+        cls.promise = promise
+    elif defined == {"promise"}:
+        warnings.warn(
+            f"{cls.__name__}.promise is deprecated: define System.promises", DeprecationWarning, stacklevel=5
+        )
+        cls.promises = promises
+        if cls.settings == ():
+            cls.settings = None  # ba1630d passed every --setting to the adapter
+
+
+class _Sentence(str):
+    """A promise as text. It keeps the promise whole for a subclass that returns `super().promise(...)`."""
+
+    promise: Promise
+
+    def __new__(cls, promise: Promise) -> _Sentence:
+        sentence = super().__new__(cls, promise)
+        sentence.promise = promise
+        return sentence
+
+
+class _Promises(Mapping[str, Promise]):
+    """Asks the old method for each workload on demand, because a user's workload can have any name."""
+
+    def __init__(self, owner: Any, system: System, options: Options) -> None:
+        self._owner = owner
+        self._system = system
+        self._options = options
+
+    def __getitem__(self, workload: str) -> Promise:
+        # An adapter that answers for "every workload but gossip" does not mean those that were added later.
+        is_newer = workload in workloads.registry() and workload not in _OLD_WORKLOADS
+        if is_newer and workload not in _users_workloads():
+            raise KeyError(workload)
+        sentence = self._owner.promise(self._system, workload, self._options)
+        if sentence is None:
+            raise KeyError(workload)
+        if isinstance(sentence, _Sentence):
+            return sentence.promise
+        return Promise(sentence, model=_WEAKER_MODELS.get((workload, self._options.reads)))
+
+    def __iter__(self) -> Iterator[str]:
+        return (name for name in dict.fromkeys([*_OLD_WORKLOADS, *_users_workloads()]) if name in self)
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
+
+
+def _users_workloads() -> list[str]:
+    own = (one for one in _subclasses(Workload) if not one.__module__.startswith("splitbrain."))
+    return [one.name for one in own if isinstance(getattr(one, "name", None), str)]
+
+
+def _directory(self: Cluster, node: str) -> Path:
+    warnings.warn("Cluster.directory is deprecated: use Cluster.home", DeprecationWarning, stacklevel=2)
+    return Path(self.home(node))

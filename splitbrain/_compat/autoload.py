@@ -1,0 +1,83 @@
+"""The pytest entry point. It loads `splitbrain.harness.plugin` for a session that uses it, and for no other.
+
+A session uses the plugin if a test asks for its fixture, or if the command line has one of its options and
+nothing else defines that option. Other sessions get no option, no fixture and no output from splitbrain.
+"""
+
+from __future__ import annotations
+
+import argparse
+import re
+from collections.abc import Generator
+from typing import Any
+
+import pytest
+
+from splitbrain._compat.finder import stop_assertion_rewriting
+
+_FIXTURE = "splitbrain_promise"
+
+stop_assertion_rewriting()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_load_initial_conftests(
+    early_config: pytest.Config, parser: pytest.Parser, args: list[str]
+) -> Generator[None, Any, Any]:
+    """Load the plugin for one of its options, once the suite and the other plugins have declared theirs."""
+    result = yield
+    if is_loaded(early_config.pluginmanager):
+        return result
+    unknown = {word.partition("=")[0] for word in parser.parse_known_and_unknown_args(args)[1]}
+    if unknown:
+        from splitbrain.harness.options import names
+
+        if ours := sorted(unknown & {f"--{name}" for name in names()}):
+            try:
+                load(early_config.pluginmanager)
+                parser.parse_known_args([])  # some versions of pytest notice a conflict only here
+            except (ValueError, argparse.ArgumentError) as error:
+                raise pytest.UsageError(
+                    f"{ours[0]} is an option of splitbrain, but this suite or another plugin defines one of "
+                    f"its other options ({error}): rename that option, or use `splitbrain test`"
+                ) from error
+    return result
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    """Load the plugin for the first test that asks for its fixture."""
+    manager = metafunc.config.pluginmanager
+    if _FIXTURE in metafunc.fixturenames and not is_loaded(manager) and (plugin := load(manager)):
+        plugin.pytest_generate_tests(metafunc)  # pytest listed this hook's implementations before the load
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_report_header() -> Generator[None, list[Any], list[Any]]:
+    """Remove this entry point from the header's list of plugins."""
+    results = yield
+    for lines in results:
+        if isinstance(lines, list):
+            lines[:] = filter(None, map(_without_splitbrain, lines))
+    return results
+
+
+def _without_splitbrain(line: str) -> str:
+    if not line.startswith("plugins: "):
+        return line
+    others = [
+        one for one in line.removeprefix("plugins: ").split(", ") if not re.match(r"splitbrain-\d", one)
+    ]
+    return f"plugins: {', '.join(others)}" if others else ""
+
+
+def is_loaded(manager: pytest.PytestPluginManager) -> bool:
+    """Whether the plugin is registered, under its present name or as `harness.plugin`."""
+    names = ("splitbrain.harness.plugin", "harness.plugin")
+    return any(hasattr(manager.get_plugin(name), _FIXTURE) for name in names)
+
+
+def load(manager: pytest.PytestPluginManager) -> Any:
+    """Register the plugin and return it; None if `-p no:splitbrain.harness.plugin` forbids that."""
+    from splitbrain.harness import plugin
+
+    return plugin if manager.register(plugin, plugin.__name__) else None
