@@ -1,4 +1,4 @@
-"""Exceptions of what users bring along, in a line: what was raised, and where."""
+"""The exceptions by which clients report outcomes, and one-line descriptions of exceptions in users' code."""
 
 from __future__ import annotations
 
@@ -6,10 +6,24 @@ import os
 import sysconfig
 import traceback
 
-from splitbrain.harness.worlds import ClientError
-
 _OURS = os.path.dirname(os.path.dirname(__file__)) + os.sep
 _LIBRARY = sysconfig.get_path("stdlib") + os.sep
+
+
+class Refused(Exception):
+    """The operation definitely had no effect. It is recorded as `fail`."""
+
+
+class Disconnected(Refused):
+    """The operation had no effect, and the client is unusable. The next operation gets a new client."""
+
+
+class Indeterminate(Exception):
+    """The operation may have taken effect, or still may. It is recorded as `info`; the client is closed."""
+
+
+class ClientError(Exception):
+    """A client inside the cluster raised an unexpected exception. The message says what and where."""
 
 
 def raised(error: BaseException) -> str:

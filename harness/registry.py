@@ -21,14 +21,7 @@ from splitbrain.harness.errors import raised
 from splitbrain.harness.systems import System
 from splitbrain.harness.systems.known import Known
 from splitbrain.harness.worlds import World
-
-WORLDS: Mapping[str, str] = {
-    "netns": "splitbrain.harness.worlds.netns.cluster:Netns",
-    "docker": "splitbrain.harness.worlds.docker.cluster:Docker",
-    "ssh": "splitbrain.harness.worlds.ssh.cluster:Ssh",
-    "sim": "splitbrain.harness.worlds.sim:Sim",
-    "memory": "splitbrain.harness.worlds.memory:Memory",
-}
+from splitbrain.harness.worlds.catalogue import WORLDS as WORLDS
 
 SYSTEMS: Mapping[str, str] = {
     "proconsul": "splitbrain.harness.systems.proconsul:Proconsul",

@@ -17,7 +17,6 @@ from splitbrain.harness.faults.kinds import NETWORK
 from splitbrain.harness.faults.timeline import is_start, kind_name
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems import Options, Promise, System
 from splitbrain.harness.systems.keys import Below
 from splitbrain.harness.systems.lookups import Lookup, Lookups
@@ -26,6 +25,23 @@ from splitbrain.harness.worlds import Adopted, Cluster, SetupError, Shaping, Wor
 
 SINGLE_KEYS = frozenset({"linearizable", "consistent-prefix"})
 """Consistency models of registers and sets: with fresh reads, and with stale ones."""
+
+
+class Client(Protocol):
+    """One thread's connection to one node, for one workload."""
+
+    async def invoke(self, operation: Operation) -> Any:
+        """Do it, and return the value of the `ok` event (of a write: what was written); as a
+        `harness.history.Versioned` where the system tells the version as well.
+
+        Raises `harness.systems.clients.Refused` if it has definitely not happened (a cas whose old value was
+        another, too: its `fail`), `Indeterminate` if that is not known. Anything else is a bug in the
+        client: it becomes `info`, and the run is not green. The run loop bounds the time it takes
+        by cancelling it.
+        """
+        ...
+
+    async def close(self) -> None: ...
 
 
 class Checker(Protocol):

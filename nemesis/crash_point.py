@@ -21,7 +21,7 @@ from splitbrain.harness.systems import who_leads
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
-from splitbrain.nemesis.process import start_again
+from splitbrain.nemesis.kill import start_again
 from splitbrain.nemesis.schedule import Timing, faults
 
 RECORDS = ("vote", "term", "entries", "snapshot")

@@ -30,8 +30,8 @@ from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import Cluster
-from splitbrain.nemesis import Factory, NemesisError
 from splitbrain.nemesis import targets as nodes_of
+from splitbrain.nemesis.factory import Factory, NemesisError
 from splitbrain.nemesis.schedule import Timing, faults
 
 

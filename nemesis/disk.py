@@ -11,7 +11,7 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.grudges import majority
-from splitbrain.nemesis.process import start_again
+from splitbrain.nemesis.kill import start_again
 from splitbrain.nemesis.schedule import Timing, faults
 
 CONDITIONS = ("full", "failing", "rotten", "misdirected", "read-only")

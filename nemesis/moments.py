@@ -33,7 +33,8 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Environment, Nemesis, Package
 from splitbrain.harness.worlds import Cluster, InjectionError, SetupError
 from splitbrain.harness.worlds.instants import await_idle
-from splitbrain.nemesis import NemesisError, targets
+from splitbrain.nemesis import targets
+from splitbrain.nemesis.factory import NemesisError
 from splitbrain.nemesis.schedule import Postponed as Postponed
 from splitbrain.nemesis.schedule import postponed
 

@@ -2,7 +2,7 @@
 
 A fault that finds every node down waits until another fault's stop has started some (`AwaitingNodes`). A kind
 that has not taken effect by the end of the main phase gets more turns, alone, on the healed cluster
-(`with_spare_faults`; `harness.run.loop` decides when).
+(`with_spare_faults`; `harness.run.phases` decides when).
 """
 
 from __future__ import annotations

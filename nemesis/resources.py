@@ -19,8 +19,9 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import PLENTY, Cluster, Scarcity, SetupError
 from splitbrain.harness.worlds.node import accept_probe
-from splitbrain.nemesis import Factory, targets
-from splitbrain.nemesis.process import start_again
+from splitbrain.nemesis import targets
+from splitbrain.nemesis.factory import Factory
+from splitbrain.nemesis.kill import start_again
 from splitbrain.nemesis.schedule import Timing, faults
 
 KINDS: Mapping[str, tuple[Scarcity, str]] = {

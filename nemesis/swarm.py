@@ -12,11 +12,13 @@ from collections.abc import Mapping
 from dataclasses import replace
 from random import Random
 
-from splitbrain import nemesis
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Package
+from splitbrain.nemesis.catalogue import registry
+from splitbrain.nemesis.composition import compose, draw, incapable
 from splitbrain.nemesis.disk import broken_disk
-from splitbrain.nemesis.process import kill
+from splitbrain.nemesis.factory import NemesisError
+from splitbrain.nemesis.kill import kill
 from splitbrain.nemesis.schedule import PERIODS, Timing
 
 CHANCE = 0.45
@@ -37,17 +39,15 @@ def swarm(
     forbidden: Mapping[str, str],
     moment: str = "",
 ) -> Package:
-    """The mixture that a seed draws, of what the world can do. `forbidden`: as `nemesis.package` has it."""
+    """The mixture that a seed draws, of what the world can do. `forbidden`: as in `nemesis.package`."""
     random = Random(f"{seed}/swarm")
     lacking = {
         name: factory(nodes, timing, Random(0), capabilities).capabilities - capabilities
-        for name, factory in nemesis.registry().items()
+        for name, factory in registry().items()
     }
-    factories = {name: factory for name, factory in nemesis.registry().items() if not lacking[name]}
+    factories = {name: factory for name, factory in registry().items() if not lacking[name]}
     if not factories:
-        raise nemesis.NemesisError(
-            f"swarm: {nemesis.incapable(frozenset().union(*lacking.values()), forbidden)}"
-        )
+        raise NemesisError(f"swarm: {incapable(frozenset().union(*lacking.values()), forbidden)}")
     # Of their own, so that seeds from before they were there draw the same else.
     later = [name for name in LATER if name in factories and Random(f"{seed}/swarm/{name}").random() < CHANCE]
     changes = "membership" in later
@@ -64,17 +64,15 @@ def swarm(
     packages: list[Package] = []
     for name, factory in factories.items():
         own = replace(timing, period=random.choice(PERIODS))
-        package = nemesis.draw(name, factory, nodes, own, seed, capabilities)
+        package = draw(name, factory, nodes, own, seed, capabilities)
         if name in drawn:
             packages.append(package)
         elif name == "kill" and core:
             packages.append(replace(kill(nodes, own, random, capabilities), generator=None))
     skipped = {
-        name: nemesis.incapable(needed, forbidden)
-        for name, needed in lacking.items()
-        if needed & forbidden.keys()
+        name: incapable(needed, forbidden) for name, needed in lacking.items() if needed & forbidden.keys()
     }
-    made = nemesis.compose(packages, name="swarm", skipped=skipped, moment=moment)
+    made = compose(packages, name="swarm", skipped=skipped, moment=moment)
     # Nobody asked for one of them by its name.
     asked = (frozenset[str]().union(*made.asked),)
     return replace(made, core=Operation("start-kill", "minority") if core else None, asked=asked)

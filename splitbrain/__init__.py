@@ -81,7 +81,6 @@ if TYPE_CHECKING:
     from splitbrain.harness import generator
     from splitbrain.harness.generator import Operation, Source
     from splitbrain.harness.history import History, Op, Versioned
-    from splitbrain.harness.run.interpreter import Client
     from splitbrain.harness.systems import (
         Exemption,
         Operated,
@@ -119,7 +118,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.systems.http import HttpClient
     from splitbrain.harness.systems.proconsul import Proconsul
     from splitbrain.harness.systems.streams import open_stream
-    from splitbrain.harness.test import Checker, Test, Workload
+    from splitbrain.harness.test import Checker, Client, Test, Workload
     from splitbrain.harness.verdict import Evidence, Verdict
     from splitbrain.harness.worlds import Cluster, SetupError
     from splitbrain.nemesis.custom import Nemesis
@@ -129,7 +128,6 @@ else:
         "harness": ("generator",),
         "harness.generator": ("Operation", "Source"),
         "harness.history": ("History", "Op", "Versioned"),
-        "harness.run.interpreter": ("Client",),
         "harness.systems": (
             "Operated",
             "Options",
@@ -144,7 +142,7 @@ else:
         "harness.systems.http": ("HttpClient",),
         "harness.systems.proconsul": ("Proconsul",),
         "harness.systems.streams": ("open_stream",),
-        "harness.test": ("Checker", "Test", "Workload"),
+        "harness.test": ("Checker", "Client", "Test", "Workload"),
         "harness.verdict": ("Evidence", "Verdict"),
         "harness.worlds": ("Cluster", "SetupError"),
         "nemesis.custom": ("Nemesis",),

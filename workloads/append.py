@@ -19,8 +19,7 @@ from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.checkers.transactions import Transactions
 from splitbrain.harness.generator import Operation, Source
-from splitbrain.harness.run.interpreter import Client
-from splitbrain.harness.test import Checker, Test, Workload
+from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._atomic import atomic
 from splitbrain.workloads._transactions import PROBE, TransactionClient, Write, models, operations

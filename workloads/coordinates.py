@@ -9,8 +9,7 @@ from splitbrain.checkers.membership.coordinates import Coordinates
 from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness.generator import Context, Operation, Source, nanoseconds
-from splitbrain.harness.run.interpreter import Client
-from splitbrain.harness.test import Checker, Test, Workload
+from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 
 SETTLED = 40.0

@@ -16,9 +16,8 @@ from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
-from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import Counting
-from splitbrain.harness.test import Checker, Test, Workload
+from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._settled import once_settled
 

@@ -15,9 +15,8 @@ from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import Collections
-from splitbrain.harness.test import Checker, Test, Workload
+from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 
 

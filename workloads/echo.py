@@ -14,9 +14,8 @@ from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import OK, History
-from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import Echoing
-from splitbrain.harness.test import Checker, Test, Workload
+from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.verdict import Evidence, Verdict
 from splitbrain.harness.worlds import Cluster
 

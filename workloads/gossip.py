@@ -15,9 +15,8 @@ from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
-from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems import MembershipBounds, Options, System
-from splitbrain.harness.test import Checker, Test, Workload
+from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 
 

@@ -14,9 +14,8 @@ from splitbrain.checkers.stats import Stats
 from splitbrain.checkers.unique_ids import UniqueIds
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
-from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import Numbering
-from splitbrain.harness.test import Checker, Test, Workload
+from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 
 KEY = "ids"

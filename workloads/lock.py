@@ -22,9 +22,8 @@ from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
-from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import Disconnected, Refused
-from splitbrain.harness.test import Checker, Test, Workload
+from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 
 KEYS = 5

@@ -19,8 +19,7 @@ from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
-from splitbrain.harness.run.interpreter import Client
-from splitbrain.harness.test import Checker, Test, Workload
+from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._atomic import atomic
 from splitbrain.workloads._transactions import PROBE, TransactionClient

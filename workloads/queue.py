@@ -21,9 +21,8 @@ from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
-from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import Queueing
-from splitbrain.harness.test import Checker, Test, Workload
+from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 
 QUEUE = "queue"

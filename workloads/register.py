@@ -25,9 +25,8 @@ from splitbrain.checkers.stats import Stats
 from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step, fill
 from splitbrain.harness.history import UNSUPPORTED, Op
-from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import KV, MISMATCH, NOT_SENT, Deleting, Refused
-from splitbrain.harness.test import SINGLE_KEYS, Checker, Follower, Test, Workload
+from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Follower, Test, Workload
 from splitbrain.harness.worlds import Cluster
 
 KEYS_AT_A_TIME = 3

@@ -23,9 +23,8 @@ from splitbrain.checkers.stats import Stats
 from splitbrain.checkers.unpromised import Hoped
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step, reserve
 from splitbrain.harness.history import Op
-from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems import Options, System
-from splitbrain.harness.test import Checker, Test, Workload
+from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._freshness import has_fresh_reads, ordered_servers
 

@@ -27,9 +27,8 @@ from splitbrain.checkers.versions.staleness import Staleness
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op, Versioned
-from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import KV, Watching
-from splitbrain.harness.test import SINGLE_KEYS, Checker, Test, Workload
+from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._freshness import has_fresh_reads, has_ordered_servers
 

@@ -19,9 +19,8 @@ from splitbrain.checkers.set_full import SetFull
 from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
-from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import KV
-from splitbrain.harness.test import SINGLE_KEYS, Checker, Follower, Test, Workload
+from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Follower, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._settled import once_settled
 

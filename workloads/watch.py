@@ -20,9 +20,8 @@ from splitbrain.checkers.stats import Stats
 from splitbrain.checkers.versions.watch import Watch as WatchChecker
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
-from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import KV, Watching
-from splitbrain.harness.test import Checker, Test, Workload
+from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._freshness import has_fresh_reads, ordered_servers
 

@@ -26,23 +26,19 @@ broken input first, then the weightiest outcome. Those of `splitbrain test` are 
 from __future__ import annotations
 
 import argparse
-import shutil
 import signal
 import sys
 import traceback
 from collections.abc import Sequence
 from difflib import get_close_matches
-from functools import partial
-from pathlib import Path
 from typing import NoReturn
 
 from splitbrain import __version__
+from splitbrain.harness.cli._output import BROKEN_INPUT as BROKEN_INPUT
+from splitbrain.harness.cli._output import OWN_BUG as OWN_BUG
+from splitbrain.harness.cli._output import USAGE_ERROR as USAGE_ERROR
+from splitbrain.harness.cli._output import complain, say
 from splitbrain.harness.terminal import printable
-
-USAGE_ERROR = 64
-BROKEN_INPUT = 65
-OWN_BUG = 70
-"""(sysexits.h: EX_SOFTWARE.) Python's own exit code for an exception is that of a broken promise."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -61,14 +57,6 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return code
 
 
-def _say(line: str) -> None:
-    sys.stdout.write(line + "\n")
-
-
-def _complain(line: str) -> None:
-    sys.stderr.write(line + "\n")
-
-
 class _Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         self.print_usage(sys.stderr)
@@ -77,7 +65,7 @@ class _Parser(argparse.ArgumentParser):
 
 def _parser() -> argparse.ArgumentParser:
     from splitbrain.harness import options as run_options
-    from splitbrain.harness.cli import check
+    from splitbrain.harness.cli import check, clean, hosts, index, night, simulation, survey
 
     parser = _Parser(
         prog="splitbrain",
@@ -94,14 +82,9 @@ def _parser() -> argparse.ArgumentParser:
     )
     run_options.add_options(test.add_argument)
 
-    from splitbrain.harness.cli import night
-
     night.add(commands)
 
     check.add_check(commands)
-
-    from splitbrain.harness.cli import hosts as hosts_command
-    from splitbrain.harness.cli import index, simulation, survey
 
     simulation.add(commands)
 
@@ -112,21 +95,9 @@ def _parser() -> argparse.ArgumentParser:
     check.add_export(commands)
     index.add(commands)
     survey.add(commands)
-    hosts_command.add(commands)
+    hosts.add(commands)
 
-    clean = commands.add_parser("clean", help="delete old runs from a store")
-    clean.add_argument("--keep", type=int, default=0, metavar="N", help="keep the newest N runs of each test")
-    clean.add_argument(
-        "--machines",
-        action="store_true",
-        help="keep the store, and remove the leftovers of killed runs in every world: containers, networks, "
-        "rules, images",
-    )
-    clean.add_argument(
-        "--hosts", help="with --machines: clean only these ssh hosts (default: every host that had a run)"
-    )
-    clean.add_argument("store", nargs="?", type=Path, default=Path("store"), metavar="STORE")
-    clean.set_defaults(run=_clean)
+    clean.add(commands)
     return parser
 
 
@@ -146,7 +117,7 @@ def _test(words: Sequence[str]) -> int:
             name = word.partition("=")[0]
             near = get_close_matches(name, [f"--{one}" for one in run_options.names()], 1, 0.8)
             if name.startswith("--") and near and near != [name]:
-                _complain(f"splitbrain test: {name}: did you mean {near[0]}?")
+                complain(f"splitbrain test: {name}: did you mean {near[0]}?")
     return int(code)
 
 
@@ -159,67 +130,10 @@ def _bugs(options: argparse.Namespace) -> int:
     try:
         found = registry.system(options.system).bugs()
     except registry.UnknownName as error:
-        _complain(f"splitbrain bugs: {error}")
+        complain(f"splitbrain bugs: {error}")
         return USAGE_ERROR
     for name, sentence in found.items():
-        _say(f"{name}\n    {sentence}")
+        say(f"{name}\n    {sentence}")
     if not found:
-        _say(f"{options.system} has no known bugs to inject.")
+        say(f"{options.system} has no known bugs to inject.")
     return 0
-
-
-# --- splitbrain clean ----------------------------------------------------------------------------------
-
-
-def _clean(options: argparse.Namespace) -> int:
-    from splitbrain.harness import index
-    from splitbrain.harness.store import LOCK, file_locks, runs
-
-    if options.machines:
-        return _clean_machines(options.hosts)
-    if options.hosts is not None:
-        _complain("splitbrain clean: --hosts is for --machines; nothing was deleted")
-        return USAGE_ERROR
-    if not options.store.is_dir():
-        _complain(f"splitbrain clean: {options.store}: there is no such folder")
-        return USAGE_ERROR
-    seen: dict[str, int] = {}
-    for directory in runs(options.store):  # the newest first
-        test = directory.parent.name
-        seen[test] = seen.get(test, 0) + 1
-        if seen[test] > options.keep and not file_locks.held(directory / LOCK):  # somebody is at it
-            shutil.rmtree(directory)
-            _say(f"deleted {directory}")
-    for folder in [options.store, *options.store.iterdir()]:
-        link = folder / "latest"
-        if link.is_symlink() and not link.exists():
-            link.unlink()
-    if index.exists(options.store):
-        index.refresh(options.store, sys.stderr, again=True)  # without links to what is gone
-    return 0
-
-
-def _clean_machines(hosts: str | None) -> int:
-    from splitbrain.harness import registry
-    from splitbrain.harness.store import EXIT_CODES
-    from splitbrain.harness.worlds import Cleanable, Configurable, SetupError
-
-    code = 0
-    for name in registry.WORLDS:
-        world = registry.world(name)
-        if isinstance(world, Cleanable):
-            if isinstance(world, Configurable):
-                world.tell = partial(_say_of, name)
-                if "hosts" in world.options:
-                    world.options["hosts"] = hosts
-            try:
-                for removed in world.clean():
-                    _say_of(name, f"removed {removed}")
-            except SetupError as error:
-                code = EXIT_CODES["setup failed"]
-                _complain(f"splitbrain clean: {name}: {error}")
-    return code
-
-
-def _say_of(world: str, text: str) -> None:
-    _say(f"{world}: {text}")

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness import limits
-from splitbrain.harness.cli import BROKEN_INPUT, USAGE_ERROR
+from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR
 from splitbrain.harness.history import BrokenHistory, History, arguments, edn, files, formats
 from splitbrain.harness.terminal import printable
 

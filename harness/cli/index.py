@@ -10,8 +10,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
-USAGE_ERROR = 64
-BROKEN_INPUT = 65
+from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR
+
 PORT = 8700
 
 

@@ -15,6 +15,7 @@ from pathlib import Path
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 
+from splitbrain.harness.cli._output import USAGE_ERROR
 from splitbrain.harness.options import Options, WrongOption, add_options, value
 from splitbrain.harness.options.numbers import count
 
@@ -22,7 +23,6 @@ if TYPE_CHECKING:
     from splitbrain.harness.night.scheduler import Conductor
     from splitbrain.harness.store.night import EntryRecord, Keeper, NightRecord
 
-USAGE_ERROR = 64
 INTERRUPTED = 130
 """As a shell says of what SIGINT has ended."""
 

@@ -15,6 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR
 from splitbrain.harness.options import SIMULATED_WORLD, WrongOption, add_options, changed, validate, value
 from splitbrain.harness.options.numbers import count
 from splitbrain.harness.terminal import printable
@@ -23,8 +24,6 @@ if TYPE_CHECKING:
     from splitbrain.harness.simulation.scenario import Scenario
     from splitbrain.harness.simulation.sweep import Plan
 
-USAGE_ERROR = 64
-BROKEN_INPUT = 65
 INTERRUPTED = 130
 """As a shell says of what SIGINT has ended."""
 

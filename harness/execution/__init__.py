@@ -17,7 +17,8 @@ from splitbrain.harness.execution.inspection import keep
 from splitbrain.harness.execution.warmup import Ahead
 from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import conclude
-from splitbrain.harness.run.loop import Problem, run_in
+from splitbrain.harness.run.loop import run_in
+from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.progress import Phases, Progress, kernels_told
 from splitbrain.harness.run.recorder import Unwritable
 from splitbrain.harness.store import Results, TestRecord

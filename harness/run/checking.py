@@ -20,7 +20,7 @@ from pathlib import Path
 
 from splitbrain.harness import report, store
 from splitbrain.harness.history import History
-from splitbrain.harness.run.loop import Problem
+from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.store import Outcome, ProblemRecord, Results
 from splitbrain.harness.test import Checker
 from splitbrain.harness.verdict import Verdict

@@ -1,4 +1,4 @@
-"""The operations of a run's final phase, and what their outcomes mean."""
+"""The final phase: the workload's last operations on every node, and what their outcomes mean."""
 
 from __future__ import annotations
 
@@ -7,8 +7,37 @@ from collections.abc import Set
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Generator, Source
 from splitbrain.harness.history import Op
+from splitbrain.harness.run.driver import Driver
 from splitbrain.harness.systems import RejectsProbes
 from splitbrain.harness.test import Test
+from splitbrain.harness.worlds import Cluster
+
+FINAL_TIMEOUT = 30.0
+"""Seconds that the final operations may take together."""
+
+
+async def run(test: Test, cluster: Cluster, driver: Driver) -> None:
+    """Do the final operations on every running node."""
+    driver.begin("final")
+    running = {node for node in test.nodes if cluster.running(node)}
+    await _run_round(test, driver, final_operations(test, running))
+    if (others := nodes_without_clients(test)) and not driver.problems.is_fatal():
+        driver.interpreter.add_threads(others)
+        await _run_round(test, driver, final_operations_of_others(test, running))
+
+
+async def _run_round(test: Test, driver: Driver, source: Source) -> None:
+    unserved = driver.problems.has("recovery")
+    # A node that has not recovered in time is asked once more, and not for long.
+    seconds = min(FINAL_TIMEOUT, 2 * test.operation_timeout) if unserved else FINAL_TIMEOUT
+    deadline = driver.now() + gen.nanoseconds(seconds)
+    outcomes = LastOutcomes()
+    # A read of all data may take seconds. If it were restarted each second, it might never finish.
+    await driver.drive(source, deadline=deadline, stop_when=outcomes.note, patient=True)
+    failures = outcomes.describe_failures(seconds)
+    if failures is not None and not unserved and driver.now() >= deadline:
+        # Checkers see only the nodes that answered, and would call the whole cluster valid.
+        driver.problems.add("no-success", failures)
 
 
 def nodes_without_clients(test: Test) -> tuple[str, ...]:

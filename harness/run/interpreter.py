@@ -30,7 +30,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence
 from random import Random
-from typing import Any, Protocol
+from typing import Any
 
 import msgspec
 
@@ -49,6 +49,7 @@ from splitbrain.harness.generator.core import EXHAUSTED
 from splitbrain.harness.history import NEMESIS, Op, OpType
 from splitbrain.harness.run.recorder import Recorder, Unrecordable
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
+from splitbrain.harness.test import Client
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.harness.worlds.attempts import ATTEMPT, Attempt
 from splitbrain.harness.worlds.instants import VirtualTime, await_idle
@@ -62,7 +63,7 @@ _PENDING_POLL = 0.005
 
 _CLOSE_TIMEOUT = 1.0
 
-_log = logging.getLogger("splitbrain.harness.run.loop")
+_log = logging.getLogger("splitbrain.harness.run")
 
 
 _End = tuple[OpType, Any, str | None]
@@ -75,23 +76,6 @@ class FailedFault(InjectionError):
     def __init__(self, message: str, value: Any) -> None:
         super().__init__(message)
         self.value = value
-
-
-class Client(Protocol):
-    """One thread's connection to one node, for one workload."""
-
-    async def invoke(self, operation: Operation) -> Any:
-        """Do it, and return the value of the `ok` event (of a write: what was written); as a
-        `harness.history.Versioned` where the system tells the version as well.
-
-        Raises `harness.systems.clients.Refused` if it has definitely not happened (a cas whose old value was
-        another, too: its `fail`), `Indeterminate` if that is not known. Anything else is a bug in the
-        client: it becomes `info`, and the run is not green. The run loop bounds the time it takes
-        by cancelling it.
-        """
-        ...
-
-    async def close(self) -> None: ...
 
 
 class Interpreter:

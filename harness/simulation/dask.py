@@ -20,7 +20,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.simulation.sweep import Plan, Seed, died, run_seed
+from splitbrain.harness.simulation.seeds import Plan, Seed, died, run_seed
 from splitbrain.harness.workers import dask
 
 _SEEDS_AT_ONCE = 16

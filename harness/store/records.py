@@ -104,7 +104,7 @@ class TestRecord(Spec, frozen=True, kw_only=True):
 
 
 class ProblemRecord(msgspec.Struct, kw_only=True):
-    """Trouble with the run itself; `kind` as in `harness.run.loop.Problem`."""
+    """Trouble with the run itself; `kind` as in `harness.run.problems.Problem`."""
 
     kind: str
     message: str

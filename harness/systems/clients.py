@@ -9,6 +9,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
+from splitbrain.harness.errors import Disconnected as Disconnected
+from splitbrain.harness.errors import Indeterminate as Indeterminate
+from splitbrain.harness.errors import Refused as Refused
+
 if TYPE_CHECKING:  # a client may live on a host that has nothing but Python: histories need more
     from splitbrain.harness.history import Versioned
 
@@ -17,18 +21,6 @@ NOT_SENT = "not sent"
 """The start of a `Refused` for an operation that the client could not put to the system."""
 MISMATCH = "the value was not"
 """The start of a `Refused` for a compare-and-set that the system served, and that found another value."""
-
-
-class Refused(Exception):
-    """The operation has definitely not happened: becomes `fail`."""
-
-
-class Disconnected(Refused):
-    """Likewise, and the client is of no more use: it is closed, and the next operation has another."""
-
-
-class Indeterminate(Exception):
-    """The operation may have happened, or may still: becomes `info`. The client is closed after it."""
 
 
 class KV(Protocol):

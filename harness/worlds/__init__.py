@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar, cast, runtime_checkable
 
+from splitbrain.harness.errors import ClientError as ClientError
 from splitbrain.harness.worlds.resources import PLENTY as PLENTY
 from splitbrain.harness.worlds.resources import Scarcity as Scarcity
 from splitbrain.harness.worlds.shapes import ORDINARY as ORDINARY
@@ -79,10 +80,6 @@ class SetupError(Exception):
 
 class InjectionError(Exception):
     """A fault could not be injected (or healed): the run's verdict would be about something else."""
-
-
-class ClientError(Exception):
-    """A client inside the cluster raised what no client should: the message says what and where."""
 
 
 class WorldError(BaseException):

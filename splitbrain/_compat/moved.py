@@ -143,6 +143,7 @@ MOVED = {
     "impl.timestamps": "impl.formats.timestamps",
     "nemesis.machine": "nemesis.clock",
     "nemesis.own": "nemesis.custom",
+    "nemesis.process": "_compat.nemesis_process",
     "nemesis.traps": "nemesis.crash_point",
 }
 """Modules: old path to new path."""

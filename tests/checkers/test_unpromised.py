@@ -13,7 +13,7 @@ from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.report.words import headline
 from splitbrain.harness.run.checking import judge
-from splitbrain.harness.run.loop import Problem
+from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.systems import Exemption, Promise
 
 NODES = ("n1", "n2", "n3")

@@ -14,12 +14,11 @@ from splitbrain import nemesis
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.run.loop import Inspect, Result, run
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.systems.clients import KV
 from splitbrain.harness.systems.memory import Memory as MemorySystem
-from splitbrain.harness.test import Checker, Follower, Test
+from splitbrain.harness.test import Checker, Client, Follower, Test
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.memory import Memory as MemoryWorld
 from splitbrain.harness.worlds.memory import MemoryCluster
@@ -193,7 +192,7 @@ def bench(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Bench:
         """Whether every node serves before the run begins: many clients here are made to fail, or to hang."""
 
     monkeypatch.setattr("splitbrain.harness.run.startup.await_nodes", not_asked)
-    monkeypatch.setattr("splitbrain.harness.run.loop.QUIET", 0.0)
+    monkeypatch.setattr("splitbrain.harness.run.recovery.QUIET", 0.0)
     workload = Registers()
     test = Test(
         name="bench",

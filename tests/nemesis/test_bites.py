@@ -22,7 +22,7 @@ from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import Scarcity
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.real.disk_faults import DISKS
-from splitbrain.nemesis.process import Power
+from splitbrain.nemesis.power import Power
 from tests.support.nemeses import ALL, Watched, on_cluster, package, starts
 from tests.support.privileges import require_fuse
 

@@ -32,9 +32,9 @@ from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.nemesis import NemesisError
+from splitbrain.nemesis.kill import Kill
 from splitbrain.nemesis.maintenance import OPERATION, Maintenance
 from splitbrain.nemesis.moments import AtMoment, Postponed
-from splitbrain.nemesis.process import Kill
 from splitbrain.nemesis.upgrade import Upgrade
 from tests.support.nemeses import ALL, NODES, Watched, on_cluster, package, starts
 

@@ -216,7 +216,7 @@ def test_a_node_that_the_workload_does_not_ask_during_the_recovery_is_probed(mon
 
     only_n1 = generator.on_threads(lambda thread: thread == 0, generator.repeat(Operation("read", key="x")))
     monkeypatch.setattr(Register, "generator", lambda self, test: only_n1)
-    monkeypatch.setattr("splitbrain.harness.run.loop.QUIET", 0.0)
+    monkeypatch.setattr("splitbrain.harness.run.recovery.QUIET", 0.0)
     played = run("none", time_limit=1.0)
     assert not played.results.problems
     assert {op.node for op in played.history.ops if op.type == "ok"} == {"n1", "n2", "n3"}

@@ -16,7 +16,7 @@ import pytest
 
 from splitbrain.harness.cli import main
 from splitbrain.harness.generator import Operation
-from splitbrain.harness.run.loop import FINAL_TIMEOUT
+from splitbrain.harness.run.final_phase import FINAL_TIMEOUT
 from splitbrain.harness.store import read_results
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
 from splitbrain.workloads._atomic import Open

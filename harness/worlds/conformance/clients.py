@@ -8,7 +8,7 @@ import socket
 import time
 from typing import Any
 
-from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.errors import Indeterminate, Refused
 from splitbrain.harness.worlds import ClientError, SetupError
 from splitbrain.harness.worlds.conformance import suite
 from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, PROBE_PORT, Probes, check, raises

@@ -21,9 +21,10 @@ from typing import IO
 
 from splitbrain import ROOT
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.docker import buildkit, dockerignore, packages
+from splitbrain.harness.worlds.docker import buildkit, dockerignore
 from splitbrain.harness.worlds.docker.engine import IMAGE, Engine
 from splitbrain.harness.worlds.real import bundle as machine
+from splitbrain.harness.worlds.real import packages
 
 _OWN = "splitbrain"
 _FOREIGN = "splitbrain-with"

@@ -29,8 +29,8 @@ from typing import Any, NamedTuple, TypeVar
 from weakref import WeakSet
 
 from splitbrain import ROOT
-from splitbrain.harness.registry import WORLDS
 from splitbrain.harness.worlds import Completed, InjectionError, Link, SetupError, Shape, linux, shapes
+from splitbrain.harness.worlds.catalogue import WORLDS
 from splitbrain.harness.worlds.links.reset import RESETS
 from splitbrain.harness.worlds.real import client_proxy, dial_guard
 from splitbrain.harness.worlds.real.client_proxy import ClientHost

@@ -36,8 +36,7 @@ from collections.abc import Callable, Coroutine
 from functools import partial
 from typing import Any
 
-from splitbrain.harness.errors import raised
-from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
+from splitbrain.harness.errors import Disconnected, Indeterminate, Refused, raised
 
 LENGTH_BYTES = 4
 CALL_BYTES = 8

@@ -16,8 +16,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.errors import raised
-from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
+from splitbrain.harness.errors import Disconnected, Indeterminate, Refused, raised
 from splitbrain.harness.worlds import ClientError, SetupError
 from splitbrain.harness.worlds.node.client_host import CALL_BYTES, LENGTH_BYTES
 

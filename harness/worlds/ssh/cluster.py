@@ -31,10 +31,9 @@ from splitbrain.harness.worlds import (
     cannot,
     shapes,
 )
-from splitbrain.harness.worlds.docker import packages
 from splitbrain.harness.worlds.links.reset import RESETS
 from splitbrain.harness.worlds.node.framing import HarnessEnd, read_frame
-from splitbrain.harness.worlds.real import client_proxy
+from splitbrain.harness.worlds.real import client_proxy, packages
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
 from splitbrain.harness.worlds.real.cluster import CLOCKS
 from splitbrain.harness.worlds.real.control import Host, numbered

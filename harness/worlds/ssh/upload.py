@@ -28,8 +28,7 @@ from typing import Any
 
 from splitbrain import ROOT
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.docker import packages
-from splitbrain.harness.worlds.real import bundle
+from splitbrain.harness.worlds.real import bundle, packages
 from splitbrain.harness.worlds.ssh import boot
 
 _packed_once: dict[str, bytes] = {}

@@ -16,7 +16,7 @@ from splitbrain.harness import report, store
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.kernels.cache import HEARD
 from splitbrain.harness.run.checking import check, conclude, judge
-from splitbrain.harness.run.loop import Problem, ProblemKind
+from splitbrain.harness.run.problems import Problem, ProblemKind
 from splitbrain.harness.simulation.scenario import shown_by
 from splitbrain.harness.store import EXIT_CODES, Outcome
 from splitbrain.harness.verdict import Validity, Verdict

@@ -17,7 +17,7 @@ from splitbrain.harness.execution.inspection import keep
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import NEMESIS, Op
 from splitbrain.harness.run.checking import judge
-from splitbrain.harness.run.loop import Problem
+from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.systems.clients import KV
 from splitbrain.harness.verdict import Violation
 from splitbrain.harness.worlds import Cluster

@@ -18,7 +18,8 @@ from splitbrain.harness import execution
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Context, Operation
 from splitbrain.harness.history import NEMESIS, History, Op, Versioned
-from splitbrain.harness.run.loop import Problem, Result
+from splitbrain.harness.run.loop import Result
+from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.recorder import Unwritable
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
@@ -205,7 +206,7 @@ def test_a_system_may_have_to_come_back_without_any_write(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A leader may need one to know what is committed: whoever writes all the time never finds out."""
-    monkeypatch.setattr("splitbrain.harness.run.loop.QUIET", 1.0)
+    monkeypatch.setattr("splitbrain.harness.run.recovery.QUIET", 1.0)
     bench.damage("partition")
     bench.workload.source = lambda: gen.repeat(WRITE)
     bench.workload.recovery = 0.1
@@ -221,7 +222,7 @@ def test_who_comes_back_last_is_still_asked_what_the_workload_asks(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What was written during the last fault is read then."""
-    monkeypatch.setattr("splitbrain.harness.run.loop.QUIET", 1.0)
+    monkeypatch.setattr("splitbrain.harness.run.recovery.QUIET", 1.0)
     bench.workload.source = lambda: gen.repeat(Operation("read", key="data"))
     bench.workload.recovery = 0.2
     refused: list[float] = []
@@ -334,7 +335,7 @@ def test_a_bug_in_a_nemesis_is_a_fault_not_injected(bench: Bench) -> None:
 
 
 def test_a_fault_that_takes_too_long_was_not_injected(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("splitbrain.harness.run.loop.NEMESIS_TIMEOUT", 0.1)
+    monkeypatch.setattr("splitbrain.harness.run.phases.NEMESIS_TIMEOUT", 0.1)
 
     class Hangs(Faulty):
         async def invoke(self, environment: Environment, operation: Operation) -> Any:
@@ -603,7 +604,7 @@ def test_final_operations_that_retry_do_not_flood_a_node_that_is_down(
         if operation.f == "read":
             raise Refused("down")
 
-    monkeypatch.setattr("splitbrain.harness.run.loop.FINAL_TIMEOUT", 0.5)
+    monkeypatch.setattr("splitbrain.harness.run.final_phase.FINAL_TIMEOUT", 0.5)
     bench.workload.perform = refuse_reads
     bench.workload.source = lambda: gen.repeat(WRITE)
     bench.workload.final = lambda: gen.each_thread(gen.until_ok(gen.repeat(READ)))
@@ -621,7 +622,7 @@ def test_a_node_whose_final_reads_never_succeed_is_a_problem(
         if "final" in bench.observer.phases and bench.test.node(operation.process) == "n2":
             raise Refused("the index is broken")
 
-    monkeypatch.setattr("splitbrain.harness.run.loop.FINAL_TIMEOUT", 1.0)
+    monkeypatch.setattr("splitbrain.harness.run.final_phase.FINAL_TIMEOUT", 1.0)
     bench.workload.perform = refuse_on_n2
     bench.workload.final = lambda: gen.each_thread(gen.until_ok(gen.repeat(READ)))
     result, _ = bench.drive()

@@ -60,7 +60,7 @@ def test_a_copy_that_only_comes_late_is_waited_for(bench: Bench) -> None:
 def test_copies_have_as_long_as_the_system_promises_and_not_as_long_as_a_fault(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("splitbrain.harness.run.loop.NEMESIS_TIMEOUT", 0.5)
+    monkeypatch.setattr("splitbrain.harness.run.phases.NEMESIS_TIMEOUT", 0.5)
 
     class Slow(Memory):
         equal_at: float | None = None

@@ -5,9 +5,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from splitbrain.harness.run.interpreter import Client
 from splitbrain.harness.systems.clients import KV
-from splitbrain.harness.test import Test
+from splitbrain.harness.test import Client, Test
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads.set import Set, SetClient
 

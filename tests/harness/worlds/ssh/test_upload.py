@@ -15,7 +15,7 @@ import pytest
 
 from splitbrain import Proconsul
 from splitbrain.harness.worlds import ClientError, SetupError
-from splitbrain.harness.worlds.docker import packages
+from splitbrain.harness.worlds.real import packages
 from splitbrain.harness.worlds.ssh import upload
 from splitbrain.harness.worlds.ssh.cluster import SshCluster
 from tests.harness.worlds.ssh.clients import Needy

@@ -1,0 +1,16 @@
+"""The exit codes that are not verdicts, and the commands' lines of output."""
+
+import sys
+
+USAGE_ERROR = 64
+BROKEN_INPUT = 65
+OWN_BUG = 70
+"""EX_SOFTWARE of sysexits.h. Python exits with 1 after an exception, which is the code of `invalid`."""
+
+
+def say(line: str) -> None:
+    sys.stdout.write(line + "\n")
+
+
+def complain(line: str) -> None:
+    sys.stderr.write(line + "\n")

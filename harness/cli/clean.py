@@ -1,0 +1,82 @@
+"""`splitbrain clean`: deletes old runs, or the leftovers of killed runs."""
+
+from __future__ import annotations
+
+import argparse
+import shutil
+import sys
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from splitbrain.harness.cli._output import USAGE_ERROR, complain, say
+
+
+def add(commands: argparse._SubParsersAction[Any]) -> None:
+    clean = commands.add_parser("clean", help="delete old runs from a store")
+    clean.add_argument("--keep", type=int, default=0, metavar="N", help="keep the newest N runs of each test")
+    clean.add_argument(
+        "--machines",
+        action="store_true",
+        help="keep the store, and remove the leftovers of killed runs in every world: containers, networks, "
+        "rules, images",
+    )
+    clean.add_argument(
+        "--hosts", help="with --machines: clean only these ssh hosts (default: every host that had a run)"
+    )
+    clean.add_argument("store", nargs="?", type=Path, default=Path("store"), metavar="STORE")
+    clean.set_defaults(run=_clean)
+
+
+def _clean(options: argparse.Namespace) -> int:
+    from splitbrain.harness import index
+    from splitbrain.harness.store import LOCK, file_locks, runs
+
+    if options.machines:
+        return _clean_machines(options.hosts)
+    if options.hosts is not None:
+        complain("splitbrain clean: --hosts is for --machines; nothing was deleted")
+        return USAGE_ERROR
+    if not options.store.is_dir():
+        complain(f"splitbrain clean: {options.store}: there is no such folder")
+        return USAGE_ERROR
+    seen: dict[str, int] = {}
+    for directory in runs(options.store):  # the newest first
+        test = directory.parent.name
+        seen[test] = seen.get(test, 0) + 1
+        if seen[test] > options.keep and not file_locks.held(directory / LOCK):  # somebody is at it
+            shutil.rmtree(directory)
+            say(f"deleted {directory}")
+    for folder in [options.store, *options.store.iterdir()]:
+        link = folder / "latest"
+        if link.is_symlink() and not link.exists():
+            link.unlink()
+    if index.exists(options.store):
+        index.refresh(options.store, sys.stderr, again=True)  # without links to what is gone
+    return 0
+
+
+def _clean_machines(hosts: str | None) -> int:
+    from splitbrain.harness import registry
+    from splitbrain.harness.store import EXIT_CODES
+    from splitbrain.harness.worlds import Cleanable, Configurable, SetupError
+
+    code = 0
+    for name in registry.WORLDS:
+        world = registry.world(name)
+        if isinstance(world, Cleanable):
+            if isinstance(world, Configurable):
+                world.tell = partial(_say_of, name)
+                if "hosts" in world.options:
+                    world.options["hosts"] = hosts
+            try:
+                for removed in world.clean():
+                    _say_of(name, f"removed {removed}")
+            except SetupError as error:
+                code = EXIT_CODES["setup failed"]
+                complain(f"splitbrain clean: {name}: {error}")
+    return code
+
+
+def _say_of(world: str, text: str) -> None:
+    say(f"{world}: {text}")

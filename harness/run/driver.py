@@ -1,0 +1,77 @@
+"""Drives the generator of one phase at a time through a run's interpreter."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from splitbrain.harness import generator as gen
+from splitbrain.harness.generator import Generator, GeneratorError, Source
+from splitbrain.harness.history import Op
+from splitbrain.harness.run.interpreter import Interpreter
+from splitbrain.harness.run.problems import Problems
+from splitbrain.harness.run.recorder import Recorder, Unwritable
+
+
+class Frozen(Exception):
+    """A promise was broken, so the run stops and leaves the cluster as it is."""
+
+
+class Driver:
+    """The interpreter, the recorder and the problems that all phases of a run share."""
+
+    def __init__(
+        self,
+        interpreter: Interpreter,
+        recorder: Recorder,
+        problems: Problems,
+        on_phase: Callable[[str], None],
+    ) -> None:
+        self.interpreter = interpreter
+        self.recorder = recorder
+        self.problems = problems
+        self.phase = "setup"
+        self.last_success_ns = 0
+        """When a client's operation last succeeded."""
+        self._on_phase = on_phase
+
+    def now(self) -> int:
+        """Return the nanoseconds since the first operation."""
+        return self.recorder.now()
+
+    def begin(self, phase: str) -> None:
+        self.phase = phase
+        self._on_phase(phase)
+
+    async def drive(
+        self,
+        source: Source,
+        *,
+        deadline: int | None = None,
+        stop_when: Callable[[Op], bool] | None = None,
+        await_clients: bool = True,
+        patient: bool = False,
+    ) -> Generator | None:
+        """Perform a source's operations, and return what is left of it.
+
+        A bug in the source becomes a problem of the run, and the result is None.
+        """
+        try:
+            return await self.interpreter.run(
+                source,
+                purpose=self.phase,
+                deadline=deadline,
+                stop_when=stop_when,
+                await_clients=await_clients,
+                patient=patient,
+            )
+        except (Unwritable, Frozen):
+            raise
+        except Exception as error:
+            what = str(error) if isinstance(error, GeneratorError) else f"{type(error).__name__}: {error}"
+            self.problems.add("harness", f"a generator, or a value that cannot be recorded: {what}")
+            return None
+
+    async def idle_until(self, time_ns: int) -> None:
+        """Leave the cluster alone until then. A replay does this where the recorded run was waiting."""
+        if (left_ns := time_ns - self.now()) > 0 and not self.problems.has("interrupted"):
+            await self.drive(gen.nemesis(gen.sleep(left_ns / 1e9)), await_clients=False)

@@ -1,0 +1,37 @@
+"""Reports processes that exited although no fault ended them, and nodes that were lost."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from splitbrain.harness.run.problems import Problems
+from splitbrain.harness.systems import tail_of_log
+from splitbrain.harness.worlds import Cluster, Exit
+
+
+class Exits:
+    """Remembers the time and the last log line of each crash, by node and exit status."""
+
+    def __init__(self) -> None:
+        self._crashed_at: dict[tuple[str, str], float] = {}
+        self._last_lines: dict[tuple[str, str], str] = {}
+
+    def note(self, cluster: Cluster, exit_: Exit, seconds: float) -> None:
+        """Record an exit that happened `seconds` after the first operation."""
+        if not exit_.expected:
+            self._crashed_at.setdefault((exit_.node, exit_.status), seconds)
+            self._last_lines[exit_.node, exit_.status] = tail_of_log(cluster, exit_.node, 1).strip()
+
+    def report(self, cluster: Cluster, problems: Problems) -> None:
+        for exit_ in cluster.exits:
+            if exit_.lost:
+                problems.add("injection", f"{exit_.node} was {exit_.status}")
+        # A node that exits with the same status after each restart counts as one crash.
+        crashes = Counter((one.node, one.status) for one in cluster.exits if not (one.lost or one.expected))
+        for (node, status), count in crashes.items():
+            times = f" {count} times" if count > 1 else ""
+            line = tail_of_log(cluster, node, 1).strip()
+            if cluster.running(node) or sum(one.node == node for one in cluster.exits) > count:
+                line = self._last_lines.get((node, status), line)  # a later process has written since
+            message = f"{node} ended on its own{times}: {status} (log: {cluster.log(node)}) {line}"
+            problems.add("crash", message, self._crashed_at.get((node, status)))

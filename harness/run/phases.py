@@ -1,0 +1,204 @@
+"""The order of a run's phases, from the first operation to the last. `harness.run.loop` describes them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from splitbrain.harness import generator as gen
+from splitbrain.harness.generator import Generator, Operation
+from splitbrain.harness.history import COMPARE, NEMESIS, Op
+from splitbrain.harness.run import final_phase, replicas
+from splitbrain.harness.run.driver import Driver
+from splitbrain.harness.run.injection import Injector
+from splitbrain.harness.run.interpreter import Interpreter
+from splitbrain.harness.run.problems import Problems
+from splitbrain.harness.run.recorder import Recorder
+from splitbrain.harness.run.recovery import Recovery
+from splitbrain.harness.systems import Replicated
+from splitbrain.harness.systems.lookups import Lookups
+from splitbrain.harness.test import Environment, Script, Test
+from splitbrain.harness.worlds import (
+    Cluster,
+)
+
+NEMESIS_TIMEOUT = 60.0
+"""Seconds after which a fault counts as not injected."""
+
+REDRAWS = 3
+"""How often spare faults are drawn for a kind that has not taken effect."""
+
+
+class Phases:
+    """Runs the clients and the nemesis on a system that has started."""
+
+    def __init__(
+        self,
+        test: Test,
+        cluster: Cluster,
+        recorder: Recorder,
+        problems: Problems,
+        on_phase: Callable[[str], None],
+    ) -> None:
+        self.test = test
+        self.cluster = cluster
+        self.problems = problems
+        self.healing = False
+        self.reducing = False
+        """Whether the nemesis is taking nodes out for the core phase."""
+        self.left_out: frozenset[str] = frozenset()
+        """The nodes that it has taken out."""
+        interpreter = Interpreter(
+            concurrency=test.concurrency,
+            seed=test.seed,
+            operation_timeout=test.operation_timeout,
+            waits=test.workload.waits,
+            recorder=recorder,
+            node=test.node,
+            open_client=lambda node: test.workload.open(test, cluster, node),
+            nemesis=self._inject,
+            on_bug=problems.add_bug,
+            on_injection_failure=self._note_failed_injection,
+        )
+        self.driver = Driver(interpreter, recorder, problems, on_phase)
+        environment = Environment(
+            cluster, test.system, test.options, test.random("nemesis"), lookups=Lookups(recorder.now)
+        )
+        self.injector = Injector(test.nemesis, environment, recorder.now, problems.add_bug)
+
+    async def run(self) -> None:
+        """Run all phases, and close the clients. Raises Frozen and Unwritable."""
+        script, recorder = self.test.script, self.driver.recorder
+        await self.injector.prepare()
+        recorder.begin()
+        self.injector.repeat(() if script is None else script.lookups)
+        try:
+            await self._run_in_order()
+        finally:
+            begun = self.injector.unfinished()
+            self.injector.close()
+            await self.driver.interpreter.close()
+            if self.problems.has("violation") and begun is not None:
+                recorder.record("info", NEMESIS, begun.f, None, begun.value, "ended by a violation", None)
+
+    def note(self, event: Op) -> None:
+        """Take an event that has just been recorded."""
+        if event.process == NEMESIS:
+            self.injector.note(event)
+        if event.type == "ok":  # the nemesis's events are all `info`
+            self.driver.last_success_ns = event.time
+
+    def stop(self) -> None:
+        """Begin no more operations in this phase, unless it is the heal."""
+        if not self.healing:
+            self.driver.interpreter.stop()
+
+    async def _run_in_order(self) -> None:
+        test, script, problems = self.test, self.test.script, self.problems
+        try:
+            clients = await self._main()
+        finally:
+            await self._heal()
+        for attempt in range(REDRAWS):
+            for kind in self.injector.lacking():
+                if clients is not None and not (problems.has("interrupted") or problems.is_fatal()):
+                    clients = await self._redraw(clients, kind, attempt)
+        # Of fewer than three servers none can be left out.
+        has_core = test.nemesis.core is not None and (script is not None or test.options.servers >= 3)
+        if clients is not None and has_core and not problems.is_fatal():
+            clients = await self._recover_without(clients)
+        if clients is not None and not problems.is_fatal():
+            await self._recover(clients)
+        if script is not None and script.healed_ns and not problems.is_fatal():
+            await self.driver.idle_until(script.recovered_ns)
+        if not problems.is_fatal() and (script is None or script.final):
+            await final_phase.run(test, self.cluster, self.driver)
+            if isinstance(test.system, Replicated) and not problems.is_fatal():
+                await self.driver.drive(gen.nemesis(Operation(COMPARE)))
+
+    async def _main(self) -> Generator | None:
+        """Clients and nemesis together. Returns what is left of the clients' generator."""
+        test = self.test
+        self.driver.begin("main")
+        script = test.script
+        if script is None:
+            paced = gen.keyed("clients", gen.stagger(1 / test.rate, test.workload.generator(test)))
+            script = Script(paced, test.nemesis.generator, final=True)
+        clients, nemesis = gen.clients(script.operations), gen.nemesis(script.faults)
+        left = await self.driver.drive(
+            gen.any_of(clients, nemesis),
+            deadline=gen.nanoseconds(test.time_limit),
+            await_clients=test.script is None,
+        )
+        stopped = self.problems.has("interrupted") or self.problems.is_fatal()
+        if left is not None and test.script is not None and not stopped:
+            # A fault that was begun in time was perhaps done later: a leader had to be awaited.
+            await self.driver.drive(gen.nemesis(left), await_clients=not test.script.healed_ns)
+            await self.driver.idle_until(test.script.healed_ns)
+        return None if left is None else gen.clients(left)
+
+    async def _redraw(self, clients: Generator, kind: str, attempt: int) -> Generator | None:
+        """Run the clients with spare faults of one kind, and heal. Returns what is left of the clients."""
+        self.driver.begin("redraw")
+        spare, now = self.test.nemesis.spare[kind], self.driver.now()
+        try:
+            left = await self.driver.drive(
+                gen.any_of(clients, gen.nemesis(spare.draw(attempt, now))),
+                deadline=now + gen.nanoseconds(spare.seconds),
+                await_clients=False,
+            )
+        finally:
+            await self._heal()
+        return None if left is None else gen.clients(left)
+
+    async def _heal(self) -> None:
+        """Undo all damage. Nothing stops this but cancellation: not Ctrl-C, not a part of it that fails."""
+        if self.problems.has("violation"):
+            return
+        self.driver.begin("heal")
+        self.healing = True
+        try:
+            # Where clients still wait for answers, it may be the heal that brings them.
+            undo = gen.nemesis(self.test.nemesis.final_generator)
+            await self.driver.drive(undo, await_clients=False)
+        finally:
+            self.healing = False
+
+    async def _recover_without(self, clients: Generator) -> Generator | None:
+        """Take some nodes out, have the others recover, and bring them back."""
+        self.driver.begin("core")
+        self.reducing = True
+        try:
+            await self.driver.drive(gen.nemesis(self.test.nemesis.core), await_clients=False)
+        finally:
+            self.reducing = False
+        left = None if self.problems.is_fatal() else await self._recover(clients)
+        if self.test.script is not None and not self.problems.is_fatal():
+            await self.driver.idle_until(self.test.script.rejoined_ns)
+        self.left_out = frozenset()
+        await self._heal()
+        return left
+
+    async def _recover(self, clients: Generator) -> Generator | None:
+        return await Recovery(self.test, self.cluster, self.driver, self.left_out).run(clients)
+
+    async def _inject(self, operation: Operation) -> Any:
+        if operation.f == COMPARE:
+            return await self._compare_replicas()
+        value = await self.injector.inject(operation, NEMESIS_TIMEOUT)
+        if self.reducing:
+            self.left_out |= frozenset(value["nodes"])
+        if self.test.script is None and isinstance(value, dict) and "moment" in value:
+            self.driver.interpreter.extend(gen.nanoseconds(value["waited"]))
+        return value
+
+    async def _compare_replicas(self) -> Any:
+        """Compare the nodes' data. They get the system's whole recovery bound to converge."""
+        system, options = self.test.system, self.test.options
+        assert isinstance(system, Replicated)
+        bound = system.recovery_bound(options)
+        return await replicas.compare(system, self.cluster, options, bound, self.problems.add_bug)
+
+    def _note_failed_injection(self, message: str) -> None:
+        self.problems.add("injection", message)
+        self.stop()

@@ -1,0 +1,67 @@
+"""What goes wrong with a run itself, apart from what the checkers find in its history."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Literal
+
+from splitbrain.harness.history import UNSUPPORTED
+
+ProblemKind = Literal[
+    "violation", "setup", "injection", "crash", "harness", "store", "no-success", "recovery", "interrupted"
+]
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """Something about the run itself that keeps it from being green (but for "interrupted")."""
+
+    kind: ProblemKind
+    """violation: the world or a follower saw a promise broken · setup: the system did not come up ·
+    injection: a fault was not injected or not healed · crash: an agent ended on its own ·
+    harness: a bug in a client, generator or nemesis · store: there was no room to record the rest ·
+    no-success: a function was tried and never succeeded, or the final operations of a node did not ·
+    recovery: it did not serve again after the heal ·
+    interrupted: somebody pressed Ctrl-C (what was recorded is judged as it is)."""
+    message: str
+    at: float | None = None
+    """When an agent first crashed in this way, in seconds since the first operation."""
+
+
+class Problems:
+    """The problems of one run, in the order in which they arose."""
+
+    def __init__(self) -> None:
+        self._problems: list[Problem] = []
+        self._bugs: set[str] = set()
+
+    def __iter__(self) -> Iterator[Problem]:
+        return iter(self._problems)
+
+    def add(self, kind: ProblemKind, message: str, at: float | None = None) -> None:
+        self._problems.append(Problem(kind, message, at))
+
+    def add_bug(self, message: str) -> None:
+        """Add a bug in a client, adapter or nemesis, once: a client may hit it a thousand times."""
+        signature = re.sub(r"'[^']*'|\b\d+\b(?!\))", "", message)  # drops keys and values, keeps the line
+        if signature not in self._bugs:
+            self._bugs.add(signature)
+            self.add("harness", message)
+
+    def add_unsuccessful(self, counts: Mapping[str, Mapping[str, int]], errors: Mapping[str, str]) -> None:
+        """Add a problem for each function that never succeeded. `errors` has each function's last error."""
+        if not counts and not self.has("setup"):
+            self.add("no-success", "no operation was attempted")
+        for f, count in counts.items():
+            if not count["ok"] and errors.get(f) != UNSUPPORTED:
+                last = f"; the last: {errors[f]}" if f in errors else ""
+                self.add("no-success", f"none of {count['invoke']} {f} operations succeeded{last}")
+
+    def has(self, *kinds: ProblemKind) -> bool:
+        return any(problem.kind in kinds for problem in self._problems)
+
+    def is_fatal(self) -> bool:
+        """Return whether further operations are pointless: a promise is broken, or the faults are unknown."""
+        return self.has("injection", "harness", "violation")

@@ -1,0 +1,162 @@
+"""The recovery phase: after the heal, waits until every node serves and the system has settled."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Set
+
+from splitbrain.harness import generator as gen
+from splitbrain.harness.errors import raised
+from splitbrain.harness.generator import Generator, Thread
+from splitbrain.harness.history import Op
+from splitbrain.harness.run.driver import Driver
+from splitbrain.harness.systems import RejectsProbes, has_settled
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.test import Test
+from splitbrain.harness.worlds import (
+    Cluster,
+)
+
+QUIET = 0.5
+"""The share of runs in which the system must recover without any write."""
+
+_POLL_SECONDS = 0.1
+
+
+class Recovery:
+    """One recovery of the cluster, without the nodes that are `left_out`."""
+
+    def __init__(self, test: Test, cluster: Cluster, driver: Driver, left_out: Set[str]) -> None:
+        self.test = test
+        self.cluster = cluster
+        self.driver = driver
+        self.problems = driver.problems
+        self.left_out = left_out
+
+    async def run(self, clients: Generator) -> Generator | None:
+        """Let the clients go on until the system has recovered. Returns what is left."""
+        self.driver.begin("recovery")
+        settling = asyncio.create_task(self._settle())
+        try:
+            return await self._await_recovery(settling, clients)
+        finally:
+            settling.cancel()
+
+    async def _await_recovery(self, settling: asyncio.Task[int], clients: Generator) -> Generator | None:
+        """Until every node that has any client has answered one, the system has settled, and the workload has
+        seen enough of it."""
+        test = self.test
+        healed = self.driver.now()
+        lasting = (
+            0 if self.problems.has("interrupted") else gen.nanoseconds(test.workload.recovery_seconds(test))
+        )
+        silent = {test.node(thread) for thread in range(test.concurrency)} - self.left_out
+
+        free = healed
+        """Since when the clients do what they like."""
+        script = test.script
+        earliest = 0 if script is None else script.rejoined_ns if self.left_out else script.recovered_ns
+
+        answered: dict[str | None, int] = {}
+        """When an operation on each node last ended, with whatever outcome."""
+
+        def recovered(event: Op) -> bool:
+            answered[event.node] = event.time
+            if event.type == "ok" and event.node is not None:
+                silent.discard(event.node)
+            if silent or not settling.done():
+                return False
+            return event.time >= max(earliest, max(free, settling.result()) + lasting)
+
+        # The operation that shows the recovery may itself take as long as an operation may.
+        bound = test.system.recovery_bound(test.options) + test.operation_timeout
+        deadline = max(earliest, healed + max(lasting, gen.nanoseconds(bound)))
+
+        def probed(event: Op) -> bool:
+            system = test.system
+            if (
+                event.node
+                and event.error
+                and isinstance(system, RejectsProbes)
+                and system.is_serving_despite(event.error)
+            ):
+                silent.discard(event.node)
+            return recovered(event)
+
+        async def probe() -> None:
+            """Have every silent node answer something that changes nothing."""
+            one = gen.each_thread(gen.until_ok(gen.repeat(test.workload.probe())))
+            paced = gen.stagger(1 / test.rate, gen.on_threads(self._talks_to(silent), one))
+            await self.driver.drive(paced, deadline=deadline, stop_when=probed)
+
+        quiet = (
+            test.script is None
+            and bool(self.driver.recorder.counts)
+            and test.random("quiet").random() < QUIET
+        )
+        if quiet and silent:
+            await probe()
+            # Not at the very moment of the last answer: whoever repeats the run by its times could not tell
+            # which came first.
+            await asyncio.sleep(0.001)
+            free = self.driver.now()
+            if not silent:
+                deadline = max(deadline, free + lasting)
+        left = await self.driver.drive(clients, deadline=deadline, stop_when=recovered)
+        promised = healed + gen.nanoseconds(test.system.recovery_bound(test.options))
+        unasked = any(answered.get(node, 0) < promised for node in silent)
+        if script is not None and silent and not self.problems.is_fatal() and self.driver.now() < deadline:
+            if unasked or not script.healed_ns:
+                await probe()  # the script has ended, and what it leaves open is to be found out
+            else:
+                await self.driver.idle_until(deadline)
+        if left is None or self.problems.is_fatal():
+            return None
+        if (
+            unasked
+            and script is None
+            and not self.problems.has("interrupted")
+            and self.driver.now() >= deadline
+        ):
+            # The workload may have spent all its operations on other nodes, which is no fault of this one.
+            expired, deadline = deadline, self.driver.now() + gen.nanoseconds(test.operation_timeout)
+            await probe()
+            deadline = expired
+        if not settling.done():  # clients had no more to do
+            await asyncio.wait([settling], timeout=max(0.0, (deadline - self.driver.now()) / 1e9))
+        if not self.problems.has("interrupted") and self.driver.now() >= deadline:
+            if silent:
+                what = f"no operation succeeded on {', '.join(sorted(silent))}"
+                if self.driver.last_success_ns < healed:
+                    what = f"all nodes stopped serving at {self.driver.last_success_ns / 1e9:.0f} s: {what}"
+                self._not_recovered(what, healed)
+            elif not settling.done():
+                self._not_recovered(f"{test.system.name} did not settle", healed)
+        return gen.clients(left)
+
+    def _not_recovered(self, what: str, healed: int) -> None:
+        seconds = (self.driver.now() - healed) / 1e9
+        without = f", without {', '.join(sorted(self.left_out))}" if self.left_out else ""
+        system, bound = self.test.system.name, self.test.system.recovery_bound(self.test.options)
+        self.problems.add(
+            "recovery",
+            f"{what} in the {seconds:.1f} s after the last heal{without}; {system} promises {bound:g} s",
+        )
+
+    async def _settle(self) -> int:
+        """Return once the system says that it has settled, with the time."""
+        while not self.left_out:  # without some of its nodes it cannot
+            try:
+                async with asyncio.timeout(2):
+                    if await has_settled(self.test.system, self.cluster, self.test.options):
+                        break
+            except (Refused, Indeterminate, OSError):  # TimeoutError is one
+                pass
+            except Exception as bug:  # the adapter's
+                self.problems.add_bug(f"asking whether {self.test.system.name} has settled: {raised(bug)}")
+                break
+            await asyncio.sleep(_POLL_SECONDS)
+        return self.driver.now()
+
+    def _talks_to(self, nodes: Set[str]) -> Callable[[Thread], bool]:
+        return lambda thread: isinstance(thread, int) and self.test.node(thread) in nodes

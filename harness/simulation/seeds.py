@@ -1,0 +1,142 @@
+"""The plan that the seeds of a sweep share, and the simulated run of one seed."""
+
+from __future__ import annotations
+
+import time
+import traceback
+from collections import Counter
+from collections.abc import Iterable
+from random import Random
+from typing import NamedTuple
+
+import msgspec
+
+from splitbrain.harness import registry
+from splitbrain.harness.assembly import record_of
+from splitbrain.harness.assembly import workload as workload_of
+from splitbrain.harness.faults.timeline import hits, is_start
+from splitbrain.harness.options import SIMULATED_WORLD, Options, options_for, resolve
+from splitbrain.harness.simulation.scenario import Scenario, Simulated, simulate_seed
+from splitbrain.harness.store import KEPT, Outcome, TestRecord
+from splitbrain.harness.store.spec import BaseSpec, Spec, node_names
+
+RATES = (10.0, 20.0, 20.0, 60.0, 200.0)
+"""Operations per second: where much is to happen in a run, and where operations are to meet each other."""
+
+
+class Plan(BaseSpec, frozen=True, kw_only=True):
+    """What all seeds of a sweep have in common."""
+
+    workloads: tuple[str, ...]
+    nemesis: str = "swarm"
+    nodes: int = 5
+    """In all datacenters together."""
+    rate: float | None = None
+    """None: another for each seed, of `RATES`."""
+    time_limit: float | None = None
+    """None: the workload's."""
+    interval: float | None = None
+
+    @classmethod
+    def from_options(cls, options: Options, workloads: Iterable[str]) -> Plan:
+        """Return the plan that validated options describe."""
+        given = resolve.fields(options)
+        swept = {option.field for option in options_for("sweep")} - {"workload"}
+        fields = {name: value for name, value in given.items() if name in swept}
+        return cls(**fields | {"workloads": tuple(workloads), "nodes": len(given["nodes"])})
+
+    def record(self, workload: str, seed: int) -> TestRecord:
+        """Return the record of one run. The seed draws the rate and the settings that are left open."""
+        random = Random(f"{seed}/knobs")
+        knobs = registry.system(self.system).knobs(random)
+        fields = msgspec.structs.asdict(self) | {
+            "seed": seed,
+            "world": SIMULATED_WORLD,
+            "workload": workload,
+            "nodes": node_names(self.nodes, self.datacenters),
+            "rate": self.rate or random.choice(RATES),
+            "time_limit": self.time_limit or workload_of(workload).time_limit,
+            "extra": {**knobs, **self.extra},
+        }
+        del fields["workloads"]
+        drawn = [name for name in knobs if name not in self.extra]
+        return msgspec.structs.replace(record_of(Spec(**fields)), drawn=drawn)
+
+
+class Seed(msgspec.Struct, frozen=True):
+    """What came of one seed and workload."""
+
+    workload: str
+    seed: int
+    outcome: Outcome
+    shown: str | None
+    """`Simulated.shown`, or what became of the simulator."""
+    summary: str
+    scenario: Scenario | None
+    """If it shows anything."""
+    operations: int
+    reached: dict[str, int]
+    """Faults that hit anything and departures that happened, by kind."""
+    virtual_seconds: float
+    seconds: float
+
+    @property
+    def failure(self) -> str | None:
+        """What it shows, unless that is allowed."""
+        return None if self.outcome in KEPT else self.shown
+
+
+def run_seed(plan: Plan, workload: str, seed: int) -> Seed:
+    """Simulate one seed in this process. An exception in the simulator counts as a failure."""
+    return play_seed(plan, workload, seed).result
+
+
+class Swept(NamedTuple):
+    """A seed's result, with the whole run behind it."""
+
+    result: Seed
+    played: Simulated | None
+    """None if the simulator raised an exception."""
+
+
+def play_seed(plan: Plan, workload: str, seed: int) -> Swept:
+    """Like `run_seed`, but keep the history and the verdicts."""
+    began = time.monotonic()
+    try:
+        played = simulate_seed(plan.record(workload, seed))
+    except Exception as error:
+        summary = "".join(traceback.format_exception(error)[-3:])
+        failure = f"simulator: {type(error).__name__}"
+        return Swept(_without_result(workload, seed, failure, summary, time.monotonic() - began), None)
+    result = Seed(
+        workload,
+        seed,
+        played.results.outcome,
+        played.shown,
+        played.results.summary,
+        played.scenario if played.shown else None,
+        played.results.operations,
+        reached(played),
+        played.seconds,
+        time.monotonic() - began,
+    )
+    return Swept(result, played)
+
+
+def died(workload: str, seed: int, summary: str, seconds: float) -> Seed:
+    """What is known of a seed whose process died of it."""
+    return _without_result(workload, seed, "simulator: its process died", summary, seconds)
+
+
+def _without_result(workload: str, seed: int, failure: str, summary: str, seconds: float) -> Seed:
+    return Seed(workload, seed, "unknown", failure, summary, None, 0, {}, 0.0, seconds)
+
+
+def reached(played: Simulated) -> dict[str, int]:
+    """Faults that hit anything and departures that happened, by kind."""
+    faults = [fault for fault in played.scenario.faults if is_start(fault.f)]
+    counts = Counter(fault.kind for fault in faults if hits(fault.value))
+    counts.update(departed.kind for departed in played.scenario.departures)
+    counts.update({"core": bool(played.scenario.left_out)})
+    counts.update({"trap sprung": played.traps_sprung})
+    return {what: count for what, count in counts.items() if count}

@@ -1,0 +1,11 @@
+"""The built-in worlds by name. A new one gets a line here."""
+
+from collections.abc import Mapping
+
+WORLDS: Mapping[str, str] = {
+    "netns": "splitbrain.harness.worlds.netns.cluster:Netns",
+    "docker": "splitbrain.harness.worlds.docker.cluster:Docker",
+    "ssh": "splitbrain.harness.worlds.ssh.cluster:Ssh",
+    "sim": "splitbrain.harness.worlds.sim:Sim",
+    "memory": "splitbrain.harness.worlds.memory:Memory",
+}

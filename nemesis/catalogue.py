@@ -1,0 +1,43 @@
+"""The built-in nemeses by name. A new one gets a line here."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from splitbrain.nemesis.clock import clock
+from splitbrain.nemesis.crash_point import crash_point
+from splitbrain.nemesis.disk import broken_disk, disk
+from splitbrain.nemesis.factory import Factory
+from splitbrain.nemesis.kill import kill
+from splitbrain.nemesis.maintenance import maintenance
+from splitbrain.nemesis.membership import membership
+from splitbrain.nemesis.network import network
+from splitbrain.nemesis.partition import partition
+from splitbrain.nemesis.pause import pause
+from splitbrain.nemesis.power import power
+from splitbrain.nemesis.resources import descriptors, memory, processor
+from splitbrain.nemesis.upgrade import upgrade
+
+
+def registry() -> Mapping[str, Factory]:
+    """Every package by name, in the order in which their final generators heal."""
+    return {
+        "partition": partition,
+        "network": network,
+        "clock": clock,
+        "disk": disk,
+        "processor": processor,
+        "pause": pause,
+        "crash-point": crash_point,
+        "power": power,
+        "kill": kill,
+        "membership": membership,
+        "maintenance": maintenance,
+        "upgrade": upgrade,
+    }
+
+
+def beyond() -> Mapping[str, Factory]:
+    """Packages of which no system can promise to come back, so that only safety is judged. They are had by
+    their names, and are no part of `all`."""
+    return {"broken-disk": broken_disk, "memory": memory, "descriptors": descriptors}

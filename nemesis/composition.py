@@ -1,0 +1,81 @@
+"""Draws nemesis packages from a seed, and composes several into one."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from splitbrain.harness import generator as gen
+from splitbrain.harness.faults import values
+from splitbrain.harness.faults.kinds import kind_of
+from splitbrain.harness.generator import Operation
+from splitbrain.harness.systems import ABILITIES
+from splitbrain.harness.test import Environment, Nemesis, Package
+from splitbrain.harness.worlds import CAPABILITIES, InjectionError
+from splitbrain.nemesis.factory import Factory
+from splitbrain.nemesis.moments import at_moment
+from splitbrain.nemesis.redraw import with_spare_faults
+from splitbrain.nemesis.schedule import Timing
+
+RUN_CAPABILITIES = {
+    "upgrade": "upgrade anything: say to what, --upgrade-to=PROGRAM or --upgrade-to=NAME=VALUE"
+}
+"""What a run can do only if it is told how. `all` does without it."""
+
+
+def draw(name: str, factory: Factory, nodes: int, timing: Timing, seed: int, able: frozenset[str]) -> Package:
+    """Return the package that the seed draws for one nemesis. Raises UnknownTarget."""
+    return with_spare_faults(
+        lambda own, random: factory(nodes, own, random, able), timing, f"{seed}/nemesis/{name}"
+    )
+
+
+def incapable(lacking: frozenset[str], forbidden: Mapping[str, str]) -> str:
+    """What a world cannot do, and a system's adapter, in words; and why, where somebody could change it."""
+    both = (("the world", CAPABILITIES), ("the system's adapter", ABILITIES), ("this run", RUN_CAPABILITIES))
+    parts = [
+        f"{who} cannot {' or '.join(can[name] for name in sorted(lacking & can.keys()))}"
+        for who, can in both
+        if lacking & can.keys()
+    ]
+    return "; ".join([*parts, *sorted({why for name, why in forbidden.items() if name in lacking})])
+
+
+def compose(
+    packages: Sequence[Package], *, name: str, skipped: Mapping[str, str], moment: str = ""
+) -> Package:
+    """One package that does what all of them do, each at its own times; they heal in the order given."""
+    cores = [package.core for package in packages if package.core is not None]
+    whole = Package(
+        name=name,
+        capabilities=frozenset[str]().union(*(package.capabilities for package in packages)),
+        nemesis=Composed([package.nemesis for package in packages]),
+        generator=gen.any_of(*(package.generator for package in packages)),
+        final_generator=gen.concat(*(package.final_generator for package in packages)),
+        marks=tuple(mark for package in packages for mark in package.marks),
+        core=gen.concat(*cores) if cores else None,
+        asked=tuple(package.kinds for package in packages if package.generator is not None),
+        safety_only=any(package.safety_only or kind_of(package.name).safety_only for package in packages),
+        skipped=skipped,
+        spare={kind: spare for package in packages for kind, spare in package.spare.items()},
+    )
+    return at_moment(moment, whole, packages) if moment else whole
+
+
+class Composed:
+    """Sends each operation to the nemesis that understands its function."""
+
+    def __init__(self, nemeses: Sequence[Nemesis]) -> None:
+        self._by_f = {f: nemesis for nemesis in nemeses for f in nemesis.fs}
+        if len(self._by_f) != sum(len(nemesis.fs) for nemesis in nemeses):
+            raise ValueError("two nemeses understand the same function; rename one with f_map")
+        self.fs = frozenset(self._by_f)
+
+    async def invoke(self, environment: Environment, operation: Operation) -> Any:
+        if wrong := values.wrong(operation.f, operation.value, environment.cluster.nodes):
+            raise InjectionError(wrong)
+        return await self._by_f[operation.f].invoke(environment, operation)
+
+
+NONE = compose([], name="none", skipped={})
+"""No faults."""

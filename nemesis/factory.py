@@ -1,0 +1,19 @@
+"""The signature of a function that builds a nemesis package, and the error for one that cannot be built."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+
+from splitbrain.harness.test import Package
+from splitbrain.nemesis.schedule import Timing
+
+Factory = Callable[[int, Timing, Random, frozenset[str]], Package]
+"""Builds a package from the node count, the timing, its own random stream and the world's capabilities.
+
+If the world can do none of its faults, the package's `capabilities` say what is missing.
+"""
+
+
+class NemesisError(Exception):
+    """The nemesis is unknown, or the world cannot do it. The message lists the alternatives."""

@@ -1,0 +1,65 @@
+"""`kill`: the processes of nodes get SIGKILL, and start again on their data."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from random import Random
+from typing import Any
+
+from splitbrain.harness.generator import Operation
+from splitbrain.harness.test import Environment, Mark, Package
+from splitbrain.harness.worlds import InjectionError, SetupError
+from splitbrain.nemesis import targets
+from splitbrain.nemesis.schedule import SEVERAL_DATACENTERS, Timing, faults, short_reigns
+
+
+class Kill:
+    """The nemesis: `start-kill` with a target as its value; `stop-kill` starts whatever does not run."""
+
+    fs = frozenset({"start-kill", "stop-kill"})
+
+    async def invoke(self, environment: Environment, operation: Operation) -> Any:
+        if operation.f == "stop-kill":
+            return {"nodes": await start_again(environment)}
+        nodes, note = await targets.processes(environment, operation.value)
+        await asyncio.gather(*(environment.cluster.kill(node) for node in nodes))
+        return {"target": targets.name(operation.value), "nodes": nodes, **note}
+
+
+async def start_again(environment: Environment, nodes: Sequence[str] | None = None) -> Sequence[str]:
+    """Start these nodes, or every one that does not run; returns them. Raises InjectionError."""
+    if nodes is None:
+        nodes = [node for node in environment.cluster.nodes if not environment.cluster.running(node)]
+    try:
+        await asyncio.gather(*map(environment.start, nodes))
+    except SetupError as error:
+        raise InjectionError(f"a node that was killed did not start again: {error}") from error
+    return nodes
+
+
+def kill(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+    """Kills of every kind, over the time limit; all start again at the end of each."""
+    return Package(
+        name="kill",
+        capabilities=frozenset({"kill"}),
+        nemesis=Kill(),
+        generator=schedule_kills("kill", nodes, timing, random, able),
+        final_generator=Operation("stop-kill"),
+        marks=(Mark("kill", frozenset({"start-kill"}), frozenset({"stop-kill"}), "#7f4fbf"),),
+    )
+
+
+def schedule_kills(
+    name: str, nodes: int, timing: Timing, random: Random, able: frozenset[str]
+) -> list[Operation]:
+    """Return the operations of a fault that ends processes and starts them again."""
+    if timing.short_reigns:
+        return short_reigns(name, timing, random, starts_again=True)
+    return faults(name, list_targets(nodes, able), timing, random)
+
+
+def list_targets(nodes: int, able: frozenset[str]) -> list[str]:
+    """Return the targets that a fault of processes can have in this cluster."""
+    several = [targets.DATACENTER] if SEVERAL_DATACENTERS in able else []
+    return [*targets.kinds(nodes, *targets.PROCESS_TARGETS), *several]

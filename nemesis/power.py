@@ -1,0 +1,39 @@
+"""`power`: nodes lose power and with it their unsynced writes, then start again on the remaining data."""
+
+from __future__ import annotations
+
+import asyncio
+from random import Random
+from typing import Any
+
+from splitbrain.harness.generator import Operation
+from splitbrain.harness.test import Environment, Mark, Package
+from splitbrain.nemesis import targets
+from splitbrain.nemesis.kill import schedule_kills, start_again
+from splitbrain.nemesis.schedule import Timing
+
+
+class Power:
+    """The nemesis: `start-power` with a target as its value; `stop-power` starts whatever does not run."""
+
+    fs = frozenset({"start-power", "stop-power"})
+
+    async def invoke(self, environment: Environment, operation: Operation) -> Any:
+        if operation.f == "stop-power":
+            return {"nodes": await start_again(environment)}
+        nodes, note = await targets.processes(environment, operation.value)
+        note |= await targets.unwritten(environment, nodes)
+        await asyncio.gather(*(environment.cluster.power_off(node) for node in nodes))
+        return {"target": targets.name(operation.value), "nodes": nodes, **note}
+
+
+def power(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
+    """Power cuts of every kind, over the time limit; all start again at the end of each."""
+    return Package(
+        name="power",
+        capabilities=frozenset({"power"}),
+        nemesis=Power(),
+        generator=schedule_kills("power", nodes, timing, random, able),
+        final_generator=Operation("stop-power"),
+        marks=(Mark("power cut", frozenset({"start-power"}), frozenset({"stop-power"}), "#8c510a"),),
+    )
