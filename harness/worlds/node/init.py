@@ -320,18 +320,21 @@ class _Node:
 def _spawn(argv: list[str], env: dict[str, str], fds: list[int]) -> int:
     """Start a program; returns its pid. Raises OSError if there is none."""
     stdout, stderr = fds
-    return os.posix_spawnp(
-        argv[0],
-        argv,
-        env,
-        file_actions=[
-            (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
-            (os.POSIX_SPAWN_DUP2, stdout, 1),
-            (os.POSIX_SPAWN_DUP2, stderr, 2),
-        ],
-        setsid=True,
-        setsigdef=IGNORED_BY_PYTHON,
-    )
+    try:
+        return os.posix_spawnp(
+            argv[0],
+            argv,
+            env,
+            file_actions=[
+                (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0),
+                (os.POSIX_SPAWN_DUP2, stdout, 1),
+                (os.POSIX_SPAWN_DUP2, stderr, 2),
+            ],
+            setsid=True,
+            setsigdef=IGNORED_BY_PYTHON,
+        )
+    except NotImplementedError:  # conda-forge's Python is built without POSIX_SPAWN_SETSID
+        return spawn_forked(argv, env, fds)
 
 
 def spawn_forked(argv: list[str], env: dict[str, str], fds: list[int], **child: Any) -> int:
