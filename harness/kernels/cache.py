@@ -46,9 +46,10 @@ TOLD = "compiling kernels, once on this machine: a minute or so"
 _STATES_KEPT = 8
 """Kernels of so many states of the sources are kept, of branches, versions, Pythons: those used last."""
 
-_STATE = hashlib.sha256(
-    repr((sys.version, numba.__version__, llvmlite.__version__, sources.digest())).encode()
-).hexdigest()
+_TOOLCHAIN = (sys.version, numba.__version__, llvmlite.__version__)
+"""Compiled code depends on the binary interfaces of Python and Numba, so it is valid only for these."""
+
+_STATE = hashlib.sha256(repr((*_TOOLCHAIN, sources.digest())).encode()).hexdigest()
 """Of Python, Numba and the sources of all kernels."""
 
 
@@ -132,7 +133,8 @@ class _Kept(_Cache):
         # What a kernel closes over, or is given to call, may come from a file that its own does not import.
         alone = not values and "Dispatcher" not in str(signature)
         sources_digest = sources.digest(self._module if alone else None)
-        key = repr((self._function, str(signature), codegen.magic_tuple(), closed_over, sources_digest))
+        target = (*_TOOLCHAIN, codegen.magic_tuple())
+        key = repr((self._function, str(signature), target, closed_over, sources_digest))
         return folder() / f"{self._function}.{hashlib.sha256(key.encode()).hexdigest()[:16]}"
 
     def enable(self) -> None: ...

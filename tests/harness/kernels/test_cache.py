@@ -164,6 +164,13 @@ def test_a_clone_has_the_kernels_of_another_unless_a_source_of_theirs_differs(
     assert not compiled(cache)[0]
 
 
+@pytest.mark.parametrize("version", ["sys.version", "numba.__version__", "llvmlite.__version__"])
+def test_kernels_of_another_python_or_numba_are_not_used(tmp_path, said, compiled, version):
+    assert compiled(tmp_path)[0]
+    upgrade = f"import llvmlite, numba, sys; {version} += '.1'"
+    assert said(upgrade + KERNEL, tmp_path)[0] == "True"
+
+
 def test_an_edited_file_costs_the_kernels_that_depend_on_it_and_no_others(
     tmp_path: Path, clone: Path, said: Said
 ) -> None:
