@@ -8,7 +8,7 @@ Exit codes (sysexits.h, where it has one)
 -----------------------------------------
 0   it was asked to stop, and did
 64  the command line is wrong
-65  what it was given is broken: a configuration file, the log or the snapshot in the data directory
+65  a configuration file or a file of the data directory is broken, or has a newer format
 70  a bug, or an invariant of Raft violated: the log has the details
 71  the machine refused something: a port in use, a disk that is full or fails, a directory in use
 """
@@ -30,10 +30,11 @@ from splitbrain.impl.http.server import HttpServer, serve
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server.agent import Agent
+from splitbrain.impl.server.data_directory import refuse_newer_files
 from splitbrain.impl.settings.flags import UsageError
 from splitbrain.impl.settings.load import load, with_node_id
 from splitbrain.impl.state import StateError
-from splitbrain.impl.storage import Corrupt, DiskFailed
+from splitbrain.impl.storage import Corrupt, DiskFailed, UnknownVersion
 from splitbrain.impl.tls.settings import BrokenTls, Contexts
 from splitbrain.impl.watches.runner import Watches
 
@@ -88,6 +89,12 @@ class Program:
             raise Failed(BROKEN_INPUT, str(error)) from error
         except StateError as error:
             raise Failed(BROKEN_INPUT, str(error)) from error
+        except UnknownVersion as error:
+            text = (
+                f"{self.config.data_dir}: {error}\nKeep the data directory as it is. "
+                "If no newer version has run here, the file's header is damaged."
+            )
+            raise Failed(BROKEN_INPUT, text) from error
         except Corrupt as error:
             text = (
                 f"{self.config.data_dir}: {error}\nDo not repair it by hand: remove this server from the "
@@ -108,6 +115,7 @@ class Program:
         """Bring the agent up, wait for its end, take it down."""
         for warning in self.warnings:
             log.warning("%s", warning)
+        refuse_newer_files(ports.disk)
         agent = self.agent = self.make(await with_node_id(self.config, ports), ports)
         agent.reload = self.reload
         self._watches = Watches(agent, ports)
@@ -178,7 +186,8 @@ def explain(error: OSError) -> str:
     """An error of the machine, and the flag that has to do with it."""
     text = str(error)
     if error.errno in (errno.EADDRINUSE, errno.EADDRNOTAVAIL):
-        return f"{text}: see -bind, -client, -http-port, -dns-port, -server-port and -serf-lan-port"
+        ports = "-http-port, -dns-port, -server-port, -serf-lan-port and -serf-wan-port"
+        return f"{text}: see -bind, -client, {ports}"
     return f"{text}: see -data-dir" if error.filename else text
 
 

@@ -19,6 +19,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from splitbrain.impl.formats.versions import describe_newer
+
 FORMAT = "proconsul"
 VERSION = 1000
 """Of Raft's snapshots, as Consul's servers see it. They know 0 and 1, and refuse another one at once: a
@@ -123,6 +125,9 @@ async def unpack(archive: bytes) -> tuple[Mapping[str, Any], bytes]:
             "it is a snapshot of HashiCorp's Consul, which uses another format. Move its keys with `consul "
             "kv export` and `proconsul kv import`"
         )
+    version = meta.get("Version")
+    if isinstance(version, int) and version > VERSION:
+        raise BrokenArchive(describe_newer(version, VERSION))
     return meta, files[STATE]
 
 

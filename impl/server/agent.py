@@ -6,8 +6,9 @@ The classes of its parts are parameters, so that a test can put in one with a kn
 from __future__ import annotations
 
 import asyncio
+import errno
 import logging
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from random import Random
@@ -43,7 +44,14 @@ from splitbrain.impl.server.recovery import recover
 from splitbrain.impl.server.routing import Router
 from splitbrain.impl.server.rpc_tls import RpcNetwork
 from splitbrain.impl.server.server_port import BETWEEN_SERVERS, ServerPort
-from splitbrain.impl.server.servers import ServerList, lan_tags, objections, server_info
+from splitbrain.impl.server.servers import (
+    ServerList,
+    describe_incompatibility,
+    lan_tags,
+    objections,
+    server_info,
+    tags_of,
+)
 from splitbrain.impl.server.wan import Wan
 from splitbrain.impl.state import StateMachine
 from splitbrain.impl.storage import Storage
@@ -116,7 +124,7 @@ class Agent:
         if config.acl.enabled:
             self._guard = Guard(config, ports, self.tokens, self.request, BETWEEN_SERVERS)
             self._router.guard = self._guard
-        self._pool.gossip.objections = lambda news: objections(news, self.members(), config.datacenter)
+        self._pool.gossip.objections = self._objections
         self.local = Local(config, ports, self.request, self.members, self.tokens)
         self.events = Heard(config.node_name, self.local)
         self.reload: Callable[[], Awaitable[Sequence[str]]] = _nothing_to_read
@@ -141,8 +149,9 @@ class Agent:
         """Bring it up. Raises OSError (a port is taken), Corrupt or DiskFailed; then it must be stopped."""
         if self.config.server:
             await self._start_server()
-        for pool in reversed(self._pools()):  # who is seen in the LAN pool is asked into the WAN's
-            await pool.open()
+        if self.wan is not None:
+            await self._open_wan(self.wan)  # first: a server that appears in the LAN pool is asked into it
+        await self._pool.open()
         if self.wan is not None:
             self._begin(self.wan.join_configured())
             self._begin(self.wan.bring_neighbours())
@@ -160,6 +169,27 @@ class Agent:
             self.config.node_id,
         )
 
+    async def _open_wan(self, wan: Wan) -> None:
+        """Open the WAN pool, or do without it if several servers of one datacenter share this address.
+
+        Such servers set their other ports. Configurations for release ba1630d have no WAN port to set.
+        """
+        config = self.config
+        try:
+            await wan.pool.open()
+        except OSError as error:
+            is_optional = (
+                config.serf_wan_port == AgentConfig.serf_wan_port
+                and config.server_port != AgentConfig.server_port
+                and not (config.start_join_wan or config.retry_join_wan)
+            )
+            if error.errno != errno.EADDRINUSE or not is_optional:
+                raise
+            log.warning("no WAN pool, and so no other datacenters: %s (see -serf-wan-port)", error.strerror)
+            wan.pool.close()
+            self.wan = self._router.elsewhere = None
+            self._pool.gossip.set_tags(tags_of(config), self.now_ns())
+
     @property
     def raft(self) -> Raft | None:
         """The core, to look at, if this is a server that has started."""
@@ -167,12 +197,12 @@ class Agent:
 
     async def _start_server(self) -> None:
         config, ports = self.config, self._ports
-        storage, restored = await Storage.open(ports.disk, trailing_entries=config.raft_trailing_logs)
+        machine = self._state(TABLES, COMMANDS)
+        storage, restored = await Storage.open(
+            ports.disk, trailing_entries=config.raft_trailing_logs, load_state=machine.restore
+        )
         if storage.cut is not None:
             log.warning("cut a torn tail off the log: %s", storage.cut)
-        machine = self._state(TABLES, COMMANDS)
-        if restored.snapshot is not None:
-            machine.restore(restored.snapshot.data)
         restored = replace(restored, recovery=await recover(ports.disk, restored))
         raft_config = replace(
             RaftConfig.multiplied(config.raft_multiplier),
@@ -392,6 +422,15 @@ class Agent:
         elsewhere = None if self.wan is None else self.wan.datacenter_of(server)
         return elsewhere or self.config.datacenter
 
+    def _objections(self, news: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
+        """Return why each of these members (tags by name) may not join the LAN pool, if it may not."""
+        for name, tags in news.items():
+            server = tags.get("id", "")
+            is_peer = self.raft is not None and self.raft.configuration.get(server) is not None
+            if is_peer and (why := describe_incompatibility(name, tags)):
+                self._router.incompatible[server] = why
+        return objections(news, self.members(), self.config.datacenter)
+
     def _members_changed(self) -> None:
         servers = []
         failed = set()
@@ -401,6 +440,7 @@ class Agent:
                 if member.status == "alive":
                     # Of one that is back with another name: the old one has no say.
                     self._addresses[server.id] = server.address
+                    self._router.incompatible.pop(server.id, None)
                     servers.append(server)
                 elif member.status == "failed":
                     failed.add(server.address)

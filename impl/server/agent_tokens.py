@@ -11,11 +11,13 @@ import logging
 import msgspec
 
 from splitbrain.impl.acl.config import AclConfig
+from splitbrain.impl.formats.versions import add_version
 from splitbrain.impl.ports import Disk
 from splitbrain.impl.state.errors import StateError
 
 FILE = "acl-tokens.json"
 """On the agent's disk, if it is told to keep them (`acl.enable_token_persistence`)."""
+FORMAT_VERSION = 1
 
 NAMES = {
     "default": "default",
@@ -97,7 +99,7 @@ class AgentTokens:
         async with self._telling:  # who is told two at once has both
             told = msgspec.structs.replace(self._told, **{NAMES[name]: token})
             if self._config.enable_token_persistence:
-                await self._disk.replace(FILE, msgspec.json.encode(told))
+                await self._disk.replace(FILE, msgspec.json.encode(add_version(told, FORMAT_VERSION)))
             self._told = told
         self.default = self._get("default")
         log.info("has another token: %s", NAMES[name])

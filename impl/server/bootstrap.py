@@ -21,6 +21,7 @@ from typing import Protocol, TypeVar
 
 import msgspec
 
+from splitbrain.impl.formats.versions import add_version
 from splitbrain.impl.ports import Address, Disk, Ports
 from splitbrain.impl.raft import Configuration, Server
 from splitbrain.impl.requests import Inquiry, RequestFailed, Standing
@@ -30,6 +31,7 @@ from splitbrain.impl.server.servers import ServerInfo
 
 FILE = "founding"
 """In the data directory."""
+FORMAT_VERSION = 1
 
 TURN_NS = 200_000_000
 """Servers propose one after the other, in the order of their ids: two at a time would only be in each other's
@@ -187,7 +189,7 @@ class Founder:
             self._driver.bootstrap(configuration)
 
     async def _write(self, ledger: Ledger) -> None:
-        await self._disk.replace(FILE, msgspec.msgpack.encode(ledger))
+        await self._disk.replace(FILE, msgspec.msgpack.encode(add_version(ledger, FORMAT_VERSION)))
         self._ledger = ledger
 
     # --- Proposing

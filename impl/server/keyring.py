@@ -27,6 +27,8 @@ from splitbrain.impl.gossip.keys import KeyReport
 from splitbrain.impl.ports import Ports
 
 FILES = {"lan": "serf/local.keyring", "wan": "serf/remote.keyring"}
+FORMAT_VERSION = 1
+"""Version 1 is Consul's plain list of keys, which has no place for a number."""
 
 _NO_KEYRING = "No keyring to modify (encryption not enabled)"
 _NO_KEYS = "Keyring is empty (encryption not enabled)"

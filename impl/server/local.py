@@ -26,6 +26,7 @@ from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Check, Service
 from splitbrain.impl.formats.durations import format_duration
+from splitbrain.impl.formats.versions import add_version
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.requests import Code, Options, Reply, Request, RequestFailed
@@ -34,6 +35,7 @@ from splitbrain.impl.server.probes import Judge, Probe, ask
 from splitbrain.impl.state import StateError
 
 FILE = "services"
+FORMAT_VERSION = 1
 
 SECOND_NS = 1_000_000_000
 INTERVAL_NS = 60 * SECOND_NS
@@ -222,7 +224,7 @@ class Local:
         told = {**self._registrars, **(registrars or {})}
         tokens = {name: token for name, token in told.items() if token and name in known}
         kept = msgspec.structs.replace(kept, tokens=tokens)
-        await self._ports.disk.replace(FILE, msgspec.msgpack.encode(kept))
+        await self._ports.disk.replace(FILE, msgspec.msgpack.encode(add_version(kept, FORMAT_VERSION)))
         self._registrars = tokens
 
     def _change(self) -> None:

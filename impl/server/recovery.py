@@ -17,6 +17,7 @@ import logging
 import msgspec
 
 from splitbrain.impl.config import is_ip, parse_address
+from splitbrain.impl.formats.versions import add_version
 from splitbrain.impl.ports import Disk
 from splitbrain.impl.raft import Configuration, EntryKind, Restored, Server
 from splitbrain.impl.raft.membership import Recovery, first_term
@@ -24,6 +25,8 @@ from splitbrain.impl.state import StateError
 
 FILE = "peers.json"
 KEPT = "recovery"
+FORMAT_VERSION = 1
+"""Of the file `KEPT`."""
 
 log = logging.getLogger("agent.server")
 
@@ -72,7 +75,7 @@ async def recover(disk: Disk, restored: Restored) -> Recovery | None:
             before = msgspec.msgpack.decode(disk.read(KEPT), type=Recovery)
             if before.configuration == configuration and _configured(restored) <= before.term:
                 recovery = before  # he was told the same twice, and has heard nothing else since
-        kept = msgspec.msgpack.encode(recovery)
+        kept = msgspec.msgpack.encode(add_version(recovery, FORMAT_VERSION))
         await disk.replace(KEPT, kept)
         disk.remove(FILE)
         await disk.replace(KEPT, kept)  # flushes the directory: the file must not be back after a power cut

@@ -118,6 +118,8 @@ class Router:
         self._queries: Queries | None = None
         self.guard: Guard | None = None
         """Where access control is on."""
+        self.incompatible: dict[str, str] = {}
+        """Why a server of another release cannot be asked, by its id. Raft may still follow it."""
         self._followed: tuple[str, int, Address] | None = None
         """The leader that was asked last: its id, its term, and where."""
         self._alive: set[Address] = set()
@@ -321,6 +323,8 @@ class Router:
         address = None if leader is None else self.address_of(leader)
         if leader is None or address is None:
             raise _TryAgain(NO_LEADER)
+        if leader in self.incompatible:
+            raise RequestFailed(f"the leader cannot be asked: {self.incompatible[leader]}")
         if self._followed != (leader, term, address):
             self._take_back()
             self._followed = (leader, term, address)

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 
 from splitbrain.impl.config import AgentConfig
+from splitbrain.impl.formats.versions import USE_NEWER
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.net.addresses import host_port
 from splitbrain.impl.ports import Address
@@ -18,6 +19,16 @@ from splitbrain.impl.version import VERSION
 
 FLAVOR = "proconsul"
 """Tells our servers from Consul's, which speak Raft in another way."""
+
+RPC_VERSION = 2
+"""The version of the protocol between agents (`rpc`, `frames` and Raft's messages).
+
+Agents of different versions do not join each other. A new request or an optional field needs no new version.
+Version 2 is implied by the `flavor` tag, as in release d0c180e. A later version must add the tag `rpc_vsn`.
+"""
+
+_BUILD_OF_RPC_1 = "1.0.0"
+"""Identifies the agents of release ba1630d, which have no `flavor` tag. Consul's builds include a commit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +85,20 @@ def server_info(member: Member, datacenter: str) -> ServerInfo | None:
     return ServerInfo(tags["id"], member.name, (member.address[0], int(port)), int(expect))
 
 
+def describe_incompatibility(name: str, tags: Mapping[str, str]) -> str:
+    """Return why a proconsul agent with these tags cannot talk to this one, or "" if it can."""
+    if "flavor" not in tags and tags.get("build") == _BUILD_OF_RPC_1:
+        return (
+            f"Member '{name}' runs proconsul ba1630d (RPC protocol 1), which cannot share a cluster with "
+            "this version. Stop all agents, upgrade them, and start them on their data directories: "
+            "no data is lost"
+        )
+    version = tags.get("rpc_vsn", "2")
+    if tags.get("flavor") == FLAVOR and version != str(RPC_VERSION):
+        return f"Member '{name}' speaks RPC protocol {version}, and this agent {RPC_VERSION}: {USE_NEWER}"
+    return ""
+
+
 def objections(
     news: Mapping[str, Mapping[str, str]], members: Iterable[Member], datacenter: str
 ) -> Mapping[str, str]:
@@ -91,6 +116,8 @@ def objections(
             found[name] = f"Member '{name}' is in the WAN pool, and this is the LAN's port"
         elif tags.get("dc") != datacenter:
             found[name] = f"Member '{name}' part of wrong datacenter '{tags.get('dc')}'"
+        elif why := describe_incompatibility(name, tags):
+            found[name] = why
         elif role == "consul" and tags.get("flavor") != FLAVOR:
             found[name] = f"Member '{name}' is a server of another product (build {tags.get('build')})"
         elif id_ and owners.setdefault(id_, name) != name:

@@ -10,14 +10,27 @@ from splitbrain.impl.http.exchange import Agent
 from splitbrain.impl.raft import Role
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.routing import Router
+from splitbrain.impl.server.servers import RPC_VERSION
 from splitbrain.impl.version import VERSION
+
+GAUGE_ALIASES = {
+    "consul.kv.keys": "consul.state.kv_entries",
+    "consul.raft.appliedIndex": "consul.raft.applied_index",
+    "consul.raft.commitIndex": "consul.raft.commit_index",
+    "consul.raft.lastIndex": "consul.raft.last_index",
+}
+"""The names that release ba1630d gave these gauges. Dashboards and alerts depend on them."""
 
 
 def stats(agent: Agent, router: Router, driver: Driver | None) -> dict[str, dict[str, str]]:
     """Figures for people, in groups, as Consul's `/v1/agent/self` has them."""
     groups = {
-        "agent": {"checks": str(len(agent.local.checks)), "services": str(len(agent.local.services))},
-        "build": {"prerelease": "", "revision": "", "version": VERSION},
+        "agent": {
+            "check_monitors": str(sum(check.type == "script" for check in agent.local.checks.values())),
+            "checks": str(len(agent.local.checks)),
+            "services": str(len(agent.local.services)),
+        },
+        "build": {"prerelease": "", "revision": "", "version": VERSION, "rpc_protocol": str(RPC_VERSION)},
         "consul": {"server": str(agent.config.server).lower(), "known_datacenters": "1"},
         "serf_lan": {"members": str(len(agent.members()))},
     }
@@ -49,6 +62,7 @@ def gauges(agent: Agent, router: Router, driver: Driver | None) -> dict[str, flo
     gauges = {
         "consul.members.clients": float(roles.count("node")),
         "consul.members.servers": float(roles.count("consul")),
+        "consul.serf.lan.members": float(len(agent.members())),
     }
     if agent.tls.expires is not None:
         gauges["consul.agent.tls.cert.expiry"] = agent.tls.expires - router.wall_ns() / 1e9
@@ -76,7 +90,7 @@ def gauges(agent: Agent, router: Router, driver: Driver | None) -> dict[str, flo
             )
             gauges["consul.autopilot.healthy"] = float(all(one.healthy for one in servers))
             gauges["consul.autopilot.failure_tolerance"] = float(tolerance(servers))
-    return gauges
+    return gauges | {alias: gauges[name] for alias, name in GAUGE_ALIASES.items() if name in gauges}
 
 
 def counters(router: Router, driver: Driver | None) -> dict[str, int]:

@@ -23,7 +23,14 @@ from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.server.joining import join_configured
 from splitbrain.impl.server.keyring import PoolKeys
 from splitbrain.impl.server.pool import Pool
-from splitbrain.impl.server.servers import FLAVOR, ServerInfo, ServerList, server_info, tags_of
+from splitbrain.impl.server.servers import (
+    FLAVOR,
+    ServerInfo,
+    ServerList,
+    describe_incompatibility,
+    server_info,
+    tags_of,
+)
 
 SECOND_NS = 1_000_000_000
 LOOK_AGAIN_NS = 60 * SECOND_NS
@@ -144,6 +151,8 @@ class Wan:
             datacenter, cluster, id_ = (tags.get(key, "") for key in ("dc", "cluster", "id"))
             if tags.get("role") != "consul":
                 found[name] = f"Member '{name}' is not a server"
+            elif why := describe_incompatibility(name, tags):
+                found[name] = why
             elif tags.get("flavor") != FLAVOR:
                 found[name] = f"Member '{name}' is a server of another product (build {tags.get('build')})"
             elif tags.get("pool") != "wan":

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from splitbrain.impl.formats.versions import USE_NEWER
+
 
 class StateError(Exception):
     """The state machine cannot do what it was told."""
@@ -10,11 +12,13 @@ class StateError(Exception):
 class GarbledCommand(StateError):
     """A committed command cannot be understood: every replica must stop before it, or they part ways.
 
-    Written by a newer version? Start that version on all servers.
+    Checksums protect the log, so the likely cause is a command of a newer release.
     """
 
     def __init__(self, index: int, why: str) -> None:
-        super().__init__(f"the command at index {index} is malformed: {why}")
+        super().__init__(
+            f"the command at index {index} is malformed: {why}. If a newer version wrote it, {USE_NEWER}"
+        )
         self.index = index
 
 

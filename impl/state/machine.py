@@ -10,6 +10,7 @@ meanwhile (0.03 ms a piece), and takes about as much memory again as the values 
 Encoded, a snapshot is a sequence of msgpack messages, each preceded by its length as u32, little-endian:
 first a header, then chunks of rows, table by table. It is the same on every server with the same state. A
 table that never had a row is not in it, so that a server that does not know it yet can read the rest.
+Version 1 differs only in its header, which `_Header1` converts on reading.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from typing import Any, NamedTuple
 import msgspec
 from sortedcontainers import SortedDict
 
+from splitbrain.impl.formats.versions import USE_NEWER, describe_newer, read_version
 from splitbrain.impl.state.errors import GarbledCommand, GarbledSnapshot, IndexOutOfOrder
 from splitbrain.impl.state.requests import AnyCommand, LongCommand, decoder_of, head_of
 from splitbrain.impl.state.store import Schema, Store
@@ -50,6 +52,21 @@ class _Header(msgspec.Struct, frozen=True):
     version: int
     last_applied: int
     tables: tuple[_Content, ...] = ()
+
+
+class _Header1(msgspec.Struct, frozen=True):
+    """The header of version 1, whose only tables were the pairs and their tombstones, in this order."""
+
+    last_applied: int
+    pairs: int
+    tombstones: int
+    table_index: int
+
+    def migrate(self) -> _Header:
+        # Version 1 has one index for both tables. No query reads the index of the tombstones' table.
+        pairs = _Content("pairs", self.pairs, self.table_index)
+        tombstones = _Content("tombstones", self.tombstones, self.table_index)
+        return _Header(SNAPSHOT_VERSION, self.last_applied, (pairs, tombstones))
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,15 +210,26 @@ def read_snapshot(schemas: Sequence[Schema[Any]], data: bytes) -> tuple[int, Ite
     """Up to which index it was applied, and what is in it: of each table a chunk without rows, then those
     with some. A chunk is read when it is asked for. Both may raise GarbledSnapshot."""
     messages = _split(data)
+    first = next(messages, None)
+    if first is None:
+        raise GarbledSnapshot("it is empty")
+    header = _read_header(first)
+    return header.last_applied, _chunks(schemas, header, messages, len(data))
+
+
+def _read_header(message: memoryview) -> _Header:
+    """Decode the header of any known version. Raises GarbledSnapshot."""
+    version = read_version(message, msgspec.msgpack.decode)
+    if version > SNAPSHOT_VERSION:
+        raise GarbledSnapshot(f"the snapshot's state: {describe_newer(version, SNAPSHOT_VERSION)}")
+    if version < 1:
+        raise GarbledSnapshot(f"there is no format version {version}")
     try:
-        header = msgspec.msgpack.decode(next(messages), type=_Header)
-    except StopIteration:
-        raise GarbledSnapshot("it is empty") from None
+        if version == 1:
+            return msgspec.msgpack.decode(message, type=_Header1).migrate()
+        return msgspec.msgpack.decode(message, type=_Header)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise GarbledSnapshot(str(error)) from None
-    if header.version != SNAPSHOT_VERSION:
-        raise GarbledSnapshot(f"version {header.version}; this program knows version {SNAPSHOT_VERSION}")
-    return header.last_applied, _chunks(schemas, header, messages, len(data))
 
 
 def _chunks(
@@ -210,7 +238,7 @@ def _chunks(
     kinds: dict[str, Any] = {schema.name: types.GenericAlias(list, schema.row) for schema in schemas}
     for table in header.tables:
         if table.name not in kinds:
-            raise GarbledSnapshot(f"it has {table.name}, of which this program knows nothing")
+            raise GarbledSnapshot(f"it has {table.name}, of which this program knows nothing: {USE_NEWER}")
         yield Chunk(table.name, table.index, [], 0)
         decoder = msgspec.msgpack.Decoder(kinds[table.name])
         missing = table.rows

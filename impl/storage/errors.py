@@ -23,7 +23,7 @@ class Corrupt(StorageError):
 
 
 class UnknownVersion(Corrupt):
-    """Written by another version of this program: start that version, or one that can read its files."""
+    """The file has a newer format. Keep the data directory as it is, and start the newer release."""
 
 
 class DiskFailed(StorageError):

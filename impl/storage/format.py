@@ -50,6 +50,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from splitbrain.impl.formats.versions import describe_newer
 from splitbrain.impl.raft import Configuration, Entry, HardState, Snapshot
 from splitbrain.impl.storage.errors import Corrupt, UnknownVersion
 
@@ -224,15 +225,16 @@ def _matches_checksum(data: bytes, offset: int, size: int) -> bool:
 
 
 def _check_header(file: str, data: bytes, magic: bytes, size: int) -> None:
-    """Refuse a file that is something else, of another version, or whose header is damaged."""
+    """Refuse a file that is something else, of a newer version, or whose header is damaged."""
+    # The version comes first: a newer header may have another size and another checksum.
+    if len(data) >= _VERSION.size and data.startswith(magic):
+        _, version = _VERSION.unpack_from(data)
+        if version > VERSION:
+            raise UnknownVersion(file, len(magic), describe_newer(version, VERSION))
     if len(data) < size:
         raise Corrupt(file, 0, f"is {len(data)} bytes long, shorter than its header of {size}")
-    found_magic, version = _VERSION.unpack_from(data)
-    if found_magic != magic:
-        raise Corrupt(file, 0, f"begins with {found_magic!r} instead of {magic!r}")
-    if version != VERSION:
-        why = f"format version {version} (or the header is damaged); this program knows version {VERSION}"
-        raise UnknownVersion(file, len(magic), why)
+    if not data.startswith(magic):
+        raise Corrupt(file, 0, f"begins with {data[: len(magic)]!r} instead of {magic!r}")
     if not _matches_checksum(data, 0, size):
         raise Corrupt(file, 0, "the header does not match its checksum")
 

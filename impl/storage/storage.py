@@ -33,7 +33,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from splitbrain.impl.ports import Disk
 from splitbrain.impl.raft import Entry, HardState, Restored, Snapshot
@@ -87,13 +87,21 @@ class Storage:
 
     @classmethod
     async def open(
-        cls, disk: Disk, *, trailing_entries: int = TRAILING_ENTRIES, segment_bytes: int = SEGMENT_BYTES
+        cls,
+        disk: Disk,
+        *,
+        trailing_entries: int = TRAILING_ENTRIES,
+        segment_bytes: int = SEGMENT_BYTES,
+        load_state: Callable[[bytes], None] | None = None,
     ) -> tuple[Storage, Restored]:
         """Read what there is (nothing, on a new disk) and make it durable. Raises Corrupt or DiskFailed.
 
-        `Restored.entries` begins `trailing_entries` before the snapshot's end at the earliest.
+        `Restored.entries` begins `trailing_entries` before the snapshot's end at the earliest. `load_state`
+        receives the snapshot's data before anything is written. If it raises, the files stay as they are.
         """
         found = replay(disk, trailing_entries)
+        if load_state is not None and found.restored.snapshot is not None:
+            load_state(found.restored.snapshot.data)
         storage = cls(disk, found, trailing_entries, segment_bytes)
         if found.restart is not None or not found.segments:
             await storage._begin_segment([], found.restart)

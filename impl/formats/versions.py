@@ -1,0 +1,40 @@
+"""Format versions, and the one message for data that a newer release wrote.
+
+A small file of the data directory is a msgpack or JSON map with a `version` key. A file without the key has
+version 1. Readers ignore keys that they do not know, so a new optional key needs no new version.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+
+USE_NEWER = "use the newer version of proconsul"
+
+
+class _Versioned(msgspec.Struct):
+    version: int = 1
+
+
+def describe_newer(found: int, known: int) -> str:
+    """Return the error message for data of format version `found`."""
+    return f"format version {found} is newer, and this program knows version {known}: {USE_NEWER}"
+
+
+def add_version(content: msgspec.Struct, version: int) -> dict[str, Any]:
+    """Return the fields of `content` as a map that also holds `version`."""
+    return {"version": version, **msgspec.to_builtins(content, builtin_types=(bytes,))}
+
+
+def read_version(data: bytes | memoryview, decode: Callable[..., Any]) -> int:
+    """Return the version of an encoded map, whatever its other keys are.
+
+    Anything else has version 1, whose reader accepts it or reports the damage.
+    """
+    try:
+        versioned: _Versioned = decode(data, type=_Versioned)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        return 1
+    return versioned.version

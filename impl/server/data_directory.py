@@ -1,0 +1,38 @@
+"""The format versions of the small files in an agent's data directory.
+
+The log and the snapshot carry their versions in their headers (`impl.storage.format`). `node-id`,
+`peers.json` and the keyrings have Consul's formats.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from splitbrain.impl.formats.versions import describe_newer, read_version
+from splitbrain.impl.ports import Disk
+from splitbrain.impl.server import agent_tokens, bootstrap, keyring, local, recovery
+from splitbrain.impl.state import StateError
+
+FORMATS = {
+    bootstrap.FILE: (bootstrap.FORMAT_VERSION, msgspec.msgpack.decode),
+    recovery.KEPT: (recovery.FORMAT_VERSION, msgspec.msgpack.decode),
+    local.FILE: (local.FORMAT_VERSION, msgspec.msgpack.decode),
+    agent_tokens.FILE: (agent_tokens.FORMAT_VERSION, msgspec.json.decode),
+    **dict.fromkeys(keyring.FILES.values(), (keyring.FORMAT_VERSION, msgspec.json.decode)),
+}
+"""The newest version that this program reads, and the decoder, by file name."""
+
+
+def refuse_newer_files(disk: Disk) -> None:
+    """Raise StateError if a newer release wrote one of the files.
+
+    Call this before anything else reads or writes the directory: a file's own reader would report it as
+    damaged, or would drop its unknown parts at the next write.
+    """
+    for name, (known, decode) in FORMATS.items():
+        try:
+            found = read_version(disk.read(name), decode)
+        except FileNotFoundError:
+            continue
+        if found > known:
+            raise StateError(f"{name} in the data directory: {describe_newer(found, known)}")
