@@ -31,12 +31,12 @@ from splitbrain.impl.ports import Ports
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.server.data_directory import refuse_newer_files
+from splitbrain.impl.server.watch_runner import Watches
 from splitbrain.impl.settings.flags import UsageError
 from splitbrain.impl.settings.load import load, with_node_id
 from splitbrain.impl.state import StateError
 from splitbrain.impl.storage import Corrupt, DiskFailed, UnknownVersion
 from splitbrain.impl.tls.settings import BrokenTls, Contexts
-from splitbrain.impl.watches.runner import Watches
 
 if TYPE_CHECKING:
     from splitbrain.impl.simulation.watch import Watch

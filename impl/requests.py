@@ -6,27 +6,27 @@ of itself. It goes to any agent; `routing` finds the one that answers. Names fol
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from enum import StrEnum
 from functools import cache
-from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol, TypeVar, get_args, get_origin
+from typing import Any, Generic, Literal, Protocol, TypeVar, get_args, get_origin
 
 import msgspec
 
-from splitbrain.impl.gossip import Gossip
+from splitbrain.impl.gossip import Answers, Gossip
 from splitbrain.impl.ports import Address, Disk
-from splitbrain.impl.raft import Raft
-from splitbrain.impl.state import Command, Query
-
-if TYPE_CHECKING:
-    from splitbrain.impl.server.bootstrap import Founder
-    from splitbrain.impl.server.driver import Driver
-    from splitbrain.impl.server.pool import Pool
+from splitbrain.impl.raft import ConfigurationChange, Raft
+from splitbrain.impl.records import Place
+from splitbrain.impl.state import Command, Query, StateMachine
 
 Result = TypeVar("Result")
 Result_co = TypeVar("Result_co", covariant=True)
 
 Consistency = Literal["default", "consistent", "stale"]
+
+SECOND_NS = 1_000_000_000
+DEFAULT_WAIT_NS = 300 * SECOND_NS
+WAIT_MAX_NS = 600 * SECOND_NS
 
 
 class Options(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -53,6 +53,11 @@ class Options(msgspec.Struct, frozen=True, omit_defaults=True):
 DEFAULT = Options()
 
 
+def wait_ns(options: Options) -> int:
+    """How long a blocking query waits, before jitter."""
+    return min(max(options.wait_ns, 0) or DEFAULT_WAIT_NS, WAIT_MAX_NS)
+
+
 class Identity(msgspec.Struct, frozen=True):
     """Who a server is."""
 
@@ -66,6 +71,45 @@ class Identity(msgspec.Struct, frozen=True):
     """How many recoveries its cluster has behind it."""
 
 
+class SessionObservers(Protocol):
+    """Callbacks that receive the id of a session."""
+
+    renewal: list[Callable[[str], None]]
+
+
+class Replica(Protocol):
+    """A server's Raft member and its state, as requests use them. `impl.server.driver` has the details."""
+
+    machine: StateMachine
+    signs: dict[str, int]
+    places: dict[str, Place]
+
+    @property
+    def observers(self) -> SessionObservers: ...
+
+    async def propose(self, command: bytes) -> Any: ...
+
+    async def read_barrier(self) -> None: ...
+
+    def has_lease(self) -> bool: ...
+
+    def leader_contact_age_ns(self) -> int | None: ...
+
+    async def commit_configuration(self, change: ConfigurationChange) -> None: ...
+
+    def transfer_leadership(self, target: str | None = None) -> None: ...
+
+    async def transfer_ended(self) -> None: ...
+
+
+class GossipPool(Protocol):
+    """A gossip pool, as requests use it. `impl.server.pool` has the details."""
+
+    name: str
+
+    async def ask(self, name: str, payload: bytes, relay_factor: int) -> Answers: ...
+
+
 class Standing(Protocol):
     """What a server knows of itself."""
 
@@ -73,10 +117,7 @@ class Standing(Protocol):
     def core(self) -> Raft: ...
 
     @property
-    def founder(self) -> Founder: ...
-
-    @property
-    def driver(self) -> Driver: ...
+    def driver(self) -> Replica: ...
 
     def identity(self) -> Identity: ...
 
@@ -100,7 +141,7 @@ class Standing(Protocol):
         ...
 
     @property
-    def pools(self) -> Sequence[Pool]:
+    def pools(self) -> Sequence[GossipPool]:
         """The gossip pools that it is in: of this datacenter, and of all, if it knows others."""
         ...
 

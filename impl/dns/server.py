@@ -12,7 +12,7 @@ import logging
 from typing import Any, cast
 
 from splitbrain.impl.config import DNS_PORT
-from splitbrain.impl.http.exchange import Agent
+from splitbrain.impl.http.backend import Agent
 from splitbrain.impl.net.connection_limit import Guests
 from splitbrain.impl.ports import Address, Listener, Ports
 

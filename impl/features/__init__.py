@@ -6,6 +6,7 @@ headers, limits and consistency are dealt with before them.
 Imports go one way: `near` <- `catalog` <- `sessions` <- `kv` <- `txn`; `health` and `coordinate` stand on
 `catalog`, `query` on `sessions`, `snapshot` on `kv`, and `acl` on all of them. What follows from a change
 below, in the same entry of the log, those above have put down there (`catalog.FALLEN`, `sessions.ENDED`).
+No feature imports `impl.server`: `impl.requests` and `impl.http.backend` declare what it may use of an agent.
 """
 
 from __future__ import annotations

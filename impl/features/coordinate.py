@@ -21,17 +21,18 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.impl.features import catalog
+from splitbrain.impl.features import catalog, distances
 from splitbrain.impl.features.feature import Feature, Leader
-from splitbrain.impl.features.near import PLACES, Distances, Place
+from splitbrain.impl.features.near import PLACES, Distances
 from splitbrain.impl.gossip import Coordinate
 from splitbrain.impl.http import body
-from splitbrain.impl.http.exchange import Agent, Exchange, Route, worth
+from splitbrain.impl.http.backend import Agent
+from splitbrain.impl.http.exchange import Exchange, Route, worth
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.ports import Ports
+from splitbrain.impl.records import Place
 from splitbrain.impl.requests import Inquiry, Options, Order, RequestFailed, Standing
-from splitbrain.impl.server import distances
 from splitbrain.impl.state import Command, Query, Store
 
 SECOND_NS = 1_000_000_000

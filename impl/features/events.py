@@ -17,7 +17,7 @@ import logging
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from uuid import UUID
 
 import msgspec
@@ -26,14 +26,12 @@ from splitbrain.impl import gossip
 from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.formats.regexp import pattern
+from splitbrain.impl.http.backend import LocalState
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.parameters import parse_key, parse_options
 from splitbrain.impl.http.response import HttpError, Response
-from splitbrain.impl.requests import Code, Inquiry, RequestFailed, Standing
-from splitbrain.impl.server.queries import wait_ns
-
-if TYPE_CHECKING:
-    from splitbrain.impl.server.local import Local
+from splitbrain.impl.records import Event
+from splitbrain.impl.requests import Code, Inquiry, RequestFailed, Standing, wait_ns
 
 PREFIX = "consul:event:"
 """Of their names in the gossip pool, where Consul has events of its own."""
@@ -45,19 +43,6 @@ PAYLOAD_BYTES_MAX = 64 * 1024
 log = logging.getLogger("agent.events")
 
 
-class Event(msgspec.Struct, frozen=True, omit_defaults=True):
-    """As agents tell each other, Consul's among them."""
-
-    id: str = msgspec.field(name="ID")
-    name: str = msgspec.field(name="n")
-    payload: bytes = msgspec.field(name="p", default=b"")
-    node: str = msgspec.field(name="nf", default="")
-    """A pattern of the names of nodes for which it is meant, if there is one, like the others."""
-    service: str = msgspec.field(name="sf", default="")
-    tag: str = msgspec.field(name="tf", default="")
-    version: int = msgspec.field(name="v", default=0)
-
-
 VERSION = 1
 
 _decode = msgspec.msgpack.Decoder(Event).decode
@@ -66,7 +51,7 @@ _decode = msgspec.msgpack.Decoder(Event).decode
 class Heard:
     """The events that an agent has heard, the last one at the end."""
 
-    def __init__(self, node: str, local: Local) -> None:
+    def __init__(self, node: str, local: LocalState) -> None:
         self._node = node
         self._local = local
         self._events: deque[tuple[int, Event]] = deque(maxlen=KEPT)

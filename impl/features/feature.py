@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol, TypeVar
 
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.http.exchange import Route
 from splitbrain.impl.ports import Clock
+from splitbrain.impl.records import Place
 from splitbrain.impl.requests import Inquiry, Order
 from splitbrain.impl.state import Command, Query, Schema, Store
-
-if TYPE_CHECKING:
-    from splitbrain.impl.features.near import Place
 
 Result = TypeVar("Result")
 

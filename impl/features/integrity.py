@@ -7,17 +7,23 @@ it has to be there; one that leads nowhere does no harm.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from splitbrain.impl.features import catalog, kv, sessions
-from splitbrain.impl.features.acl import rows as acl
 from splitbrain.impl.features.catalog.rows import CHECK_IDS, SERVICE_IDS, Named, key_of
 from splitbrain.impl.features.query import rows as query
 from splitbrain.impl.state import Schema
 
 Rows = Mapping[str, Mapping[str, Any]]
 """By their tables' names and their own keys."""
+
+RowsOf = Callable[[Schema[Any]], Mapping[str, Any]]
+ExpectedIndexes = Iterator[tuple[Schema[Any], list[Any]]]
+"""Index tables, each with the rows that it must have."""
+
+MORE_INDEXES: list[Callable[[RowsOf], ExpectedIndexes]] = []
+"""Features that import this one add their indexes here."""
 
 
 def contradiction(rows: Rows) -> str:
@@ -39,9 +45,9 @@ def contradiction(rows: Rows) -> str:
     return ""
 
 
-def _indexes(all_of: Any) -> Iterator[tuple[Schema[Any], list[Any]]]:
+def _indexes(all_of: RowsOf) -> ExpectedIndexes:
     """What each index has to have."""
-    nodes, policies, roles = (all_of(one).values() for one in (catalog.NODES, acl.POLICIES, acl.ROLES))
+    nodes = all_of(catalog.NODES).values()
     yield catalog.NODE_IDS, [Named(one.id, one.name.lower()) for one in nodes if one.id]
     yield (
         SERVICE_IDS,
@@ -63,8 +69,7 @@ def _indexes(all_of: Any) -> Iterator[tuple[Schema[Any], list[Any]]]:
     )
     pairs = all_of(kv.PAIRS).values()
     yield kv.LOCKS, [kv.Lock(one.session, one.key) for one in pairs if one.session is not None]
-    yield acl.SECRETS, [Named(one.secret, one.accessor) for one in all_of(acl.TOKENS).values()]
-    named = [Named(acl.name_key("policy", one.name), one.id) for one in policies]
-    yield acl.NAMES, named + [Named(acl.name_key("role", one.name), one.id) for one in roles]
+    for indexes in MORE_INDEXES:
+        yield from indexes(all_of)
     queries = all_of(query.QUERIES).values()
     yield query.KEYS, [Named(key, one.id) for one in queries for key in query.keys_of(one)]

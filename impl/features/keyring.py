@@ -20,8 +20,7 @@ from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.gossip import Malformed, TooLarge, keys
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import HttpError, Response
-from splitbrain.impl.requests import DEFAULT, Code, Inquiry, Options, RequestFailed, Standing
-from splitbrain.impl.server.pool import Pool
+from splitbrain.impl.requests import DEFAULT, Code, GossipPool, Inquiry, Options, RequestFailed, Standing
 
 REQUEST_BYTES_MAX = 64 * 1024
 RELAY_FACTOR_MAX = 5
@@ -67,7 +66,7 @@ class KeyringOperation(Inquiry[list[Ring]], frozen=True, tag="Internal.KeyringOp
             asked += [self._ask_elsewhere(server, other) for other in server.datacenters()]
         return [ring for rings in await asyncio.gather(*asked) for ring in rings]
 
-    async def _ask(self, pool: Pool, datacenter: str) -> list[Ring]:
+    async def _ask(self, pool: GossipPool, datacenter: str) -> list[Ring]:
         try:
             answers = await pool.ask(self.question, keys.encode_request(self.key), self.relay_factor)
         except TooLarge as too_large:

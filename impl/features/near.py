@@ -11,23 +11,14 @@ from collections.abc import Callable, Sequence
 from math import inf
 from typing import TypeVar
 
-import msgspec
-
-from splitbrain.impl.gossip import Coordinate
 from splitbrain.impl.http.exchange import Exchange
+from splitbrain.impl.records import Place
 from splitbrain.impl.state import Query, Schema, Store
 
 Item = TypeVar("Item")
 
 AT_A_TIME = 1000
 """Of the nodes that a server is asked about: it takes it a millisecond."""
-
-
-class Place(msgspec.Struct, frozen=True, array_like=True):
-    """Where a node says that it is."""
-
-    node: str
-    coordinate: Coordinate
 
 
 PLACES = Schema("coordinates", Place, lambda place: place.node.lower())

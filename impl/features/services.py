@@ -22,7 +22,7 @@ import msgspec
 from splitbrain.impl.acl.authority import Authority
 from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.config import AgentConfig
-from splitbrain.impl.features import catalog
+from splitbrain.impl.features import catalog, maintenance
 from splitbrain.impl.features.catalog import CRITICAL, PASSING, WARNING, Service
 from splitbrain.impl.features.content_hash import content_hash
 from splitbrain.impl.features.feature import Feature
@@ -31,8 +31,7 @@ from splitbrain.impl.http import body
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import TEXT, HttpError, Response
-from splitbrain.impl.server import local
-from splitbrain.impl.server.probes import Probe
+from splitbrain.impl.records import Probe, definition_key
 
 READ, WRITE = Access.READ, Access.WRITE
 
@@ -254,7 +253,7 @@ def define(config: AgentConfig, services: Sequence[Any], checks: Sequence[Any]) 
             made[service.id] = service
             own = one.probes(scripts=scripts)
             probes += own
-            tokens |= dict.fromkeys([local.key_of(service), *map(local.key_of, own)], one.token)
+            tokens |= dict.fromkeys([definition_key(service), *map(definition_key, own)], one.token)
     for number, given in enumerate(checks, 1):
         with _naming("checks", number, given):
             check = body.convert(given, GivenCheck)
@@ -263,7 +262,7 @@ def define(config: AgentConfig, services: Sequence[Any], checks: Sequence[Any]) 
             if check.service_id and check.service_id not in made:
                 raise ValueError(f'ServiceID "{check.service_id}" is defined nowhere')
             probes.append(check.probe(check.name, check.name, check.service_id, scripts=scripts))
-            tokens[local.key_of(probes[-1])] = check.token
+            tokens[definition_key(probes[-1])] = check.token
     return replace(config, services=tuple(made.values()), checks=tuple(probes), definition_tokens=tokens)
 
 
@@ -387,12 +386,14 @@ async def _maintain_service(exchange: Exchange) -> Response:
     if id_ not in exchange.agent.local.services:
         raise _unknown("service", id_)
     _require_service(exchange, await exchange.authority(), id_)
-    return await _maintain(exchange, local.service_check(id_, exchange.parameters.get("reason", "")), enable)
+    return await _maintain(
+        exchange, maintenance.service_check(id_, exchange.parameters.get("reason", "")), enable
+    )
 
 
 async def _maintain_node(exchange: Exchange) -> Response:
     return await _maintain(
-        exchange, local.node_check(exchange.parameters.get("reason", "")), _enable(exchange)
+        exchange, maintenance.node_check(exchange.parameters.get("reason", "")), _enable(exchange)
     )
 
 
@@ -523,7 +524,7 @@ def _health_told(exchange: Exchange, code: int, reason: str, shown: object) -> R
 def _health(exchange: Exchange, one: Service) -> tuple[str, dict[str, Any]]:
     checks = [check for check in exchange.agent.local.checks.values() if check.service_id in ("", one.id)]
     status = max((check.status for check in checks), key=SEVERITY.__getitem__, default=PASSING)
-    if any(check.id.startswith(local.MAINTENANCE_IDS) for check in checks):
+    if any(check.id.startswith(maintenance.MAINTENANCE_IDS) for check in checks):
         status = MAINTENANCE
     return status, {
         "AggregatedStatus": status,

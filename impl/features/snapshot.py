@@ -36,6 +36,7 @@ from sortedcontainers import SortedDict
 from splitbrain.impl.features import catalog, cluster, kv, sessions
 from splitbrain.impl.features.catalog.rows import GONE, VERSIONS, Version
 from splitbrain.impl.features.feature import Feature, Leader
+from splitbrain.impl.features.integrity import contradiction
 from splitbrain.impl.formats.snapshot_archive import BrokenArchive, Meta, pack, unpack
 from splitbrain.impl.http.exchange import Exchange, Route, worth
 from splitbrain.impl.http.response import Response
@@ -207,8 +208,6 @@ def _refuse_too_deep(table: str, rows: Sequence[Any]) -> None:
 
 def _read(schemas: Sequence[Schema[Any]], state: bytes, ready: _Ready) -> Iterator[None]:
     """All its rows, as if they had been written just now. Raises GarbledSnapshot."""
-    from splitbrain.impl.features.integrity import contradiction  # which knows all features
-
     keys = {schema.name: schema.key for schema in schemas}
     stamps = {
         schema.name: [name for name in schema.row.__struct_fields__ if name in STAMPS] for schema in schemas
@@ -278,15 +277,18 @@ async def _save(exchange: Exchange) -> Response:
 
 async def _restore(exchange: Exchange) -> Response:
     await exchange.ask(Expect(), at_once=True)  # before it is unpacked: a small one may have a large state
-    await restore(await exchange.body(ARCHIVE_BYTES_MAX), exchange.agent.new_id(), exchange.apply)
+    agent = exchange.agent
+    await restore(await exchange.body(ARCHIVE_BYTES_MAX), agent.tables, agent.new_id(), exchange.apply)
     return Response(200)
 
 
-async def restore(archive: bytes, id_: str, apply: Callable[[Command[Any]], Awaitable[Any]]) -> None:
+async def restore(
+    archive: bytes, tables: Sequence[Schema[Any]], id_: str, apply: Callable[[Command[Any]], Awaitable[Any]]
+) -> None:
     """Raises RequestFailed. Unless it says that nobody knows, nothing has happened."""
     try:
         _, state = await unpack(archive)
-        for chunk in read_snapshot([schema for schema in _schemas() if schema is not PARTS], state)[1]:
+        for chunk in read_snapshot([schema for schema in tables if schema is not PARTS], state)[1]:
             _refuse_too_deep(chunk.table, chunk.rows)
             await asyncio.sleep(0)  # others have their turn
     except (BrokenArchive, GarbledSnapshot) as error:
@@ -301,12 +303,6 @@ async def restore(archive: bytes, id_: str, apply: Callable[[Command[Any]], Awai
     failure = await apply(Restore(id_, len(parts)))
     if failure:
         raise RequestFailed(f"nothing is restored: {failure}")
-
-
-def _schemas() -> Sequence[Schema[Any]]:
-    from splitbrain.impl.features import TABLES  # which has those of this file
-
-    return TABLES
 
 
 async def _handle(exchange: Exchange) -> Response:

@@ -12,14 +12,14 @@ from __future__ import annotations
 
 import ipaddress
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable, MutableMapping, Sequence
-from typing import Any
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, MutableMapping, Sequence
+from typing import Any, Protocol
 from urllib.parse import unquote_to_bytes
 
 from splitbrain.impl.acl.authority import Denied
-from splitbrain.impl.features import ROUTES
 from splitbrain.impl.http import enterprise
-from splitbrain.impl.http.exchange import Agent, Exchange, Route
+from splitbrain.impl.http.backend import Agent
+from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import TEXT, ClientGone, HttpError, Response
 from splitbrain.impl.requests import Code, RequestFailed
 
@@ -28,15 +28,25 @@ Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
 log = logging.getLogger("agent.http")
 
 _STATUS = {Code.DENIED: 403, Code.RETRY_ELSEWHERE: 429, Code.RETRY_LATER: 503}
-_EXACT = {path.encode(): route for path, route in ROUTES.items() if not path.endswith("/")}
-_PREFIXES = [(path.encode(), route) for path, route in ROUTES.items() if path.endswith("/")]
+
+
+class RoutedAgent(Agent, Protocol):
+    """An agent that supplies the handlers of its API."""
+
+    @property
+    def routes(self) -> Mapping[str, Route]:
+        """The routes by path. A path that ends in "/" matches everything below it."""
+        ...
 
 
 class Application:
     """The /v1 API of one agent, as an ASGI application."""
 
-    def __init__(self, agent: Agent) -> None:
+    def __init__(self, agent: RoutedAgent) -> None:
         self._agent = agent
+        routes = [(path.encode(), route) for path, route in agent.routes.items()]
+        self._exact = {path: route for path, route in routes if not path.endswith(b"/")}
+        self._prefixes = [(path, route) for path, route in routes if path.endswith(b"/")]
         config = agent.config.http
         policy = agent.config.acl.default_policy.encode()
         self._always = [(b"x-consul-default-acl-policy", policy)]
@@ -86,7 +96,7 @@ class Application:
     async def _respond(self, scope: MutableMapping[str, Any], path: bytes, receive: Any) -> Response:
         if self._blocked and unquote_to_bytes(path).startswith(self._blocked):
             raise HttpError(403, "Endpoint is blocked by agent configuration")
-        route, rest = _find(path)
+        route, rest = self._find(path)
         scope["pattern"] = path[: len(path) - len(rest)]
         method = scope["method"]
         if method not in route.methods:
@@ -99,6 +109,17 @@ class Application:
             self._agent, method, rest, scope["query_string"], scope["headers"], receive, client
         )
         return await route.handler(exchange)
+
+    def _find(self, path: bytes) -> tuple[Route, bytes]:
+        exact = self._exact.get(path)
+        if exact is not None:
+            return exact, b""
+        for prefix, route in self._prefixes:
+            if path.startswith(prefix):
+                return route, path[len(prefix) :]
+        if path.startswith(b"/v1/"):
+            raise HttpError(404, "Invalid URL path: not a recognized HTTP API endpoint")
+        raise HttpError(404, "404 page not found")
 
     def _may_write(self, client: str) -> bool:
         return bool(client) and any(ipaddress.ip_address(client) in network for network in self._writers)
@@ -115,18 +136,6 @@ async def _stream(
     except ClientGone:
         return
     await send({"type": "http.response.body", "body": b""})
-
-
-def _find(path: bytes) -> tuple[Route, bytes]:
-    exact = _EXACT.get(path)
-    if exact is not None:
-        return exact, b""
-    for prefix, route in _PREFIXES:
-        if path.startswith(prefix):
-            return route, path[len(prefix) :]
-    if path.startswith(b"/v1/"):
-        raise HttpError(404, "Invalid URL path: not a recognized HTTP API endpoint")
-    raise HttpError(404, "404 page not found")
 
 
 def _other_method(method: str, route: Route) -> Response:

@@ -10,27 +10,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, MutableMapping, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, TypeVar
 from urllib.parse import parse_qs
 
 import msgspec
 
-from splitbrain.impl.config import AgentConfig
-from splitbrain.impl.gossip import Coordinate, Member
+from splitbrain.impl.acl.authority import Authority
+from splitbrain.impl.http.backend import Agent
 from splitbrain.impl.http.filter import wanted
 from splitbrain.impl.http.parameters import Parameters, parse_options, parse_parameters
 from splitbrain.impl.http.response import JSON, ClientGone, Header, HttpError, Response
-from splitbrain.impl.requests import Inquiry, Options, Order, Reply, Request
+from splitbrain.impl.requests import Inquiry, Options, Order, Reply
 from splitbrain.impl.state import Command, Query
-from splitbrain.impl.telemetry.samples import Samples
-from splitbrain.impl.tls.settings import Contexts
-
-if TYPE_CHECKING:
-    from splitbrain.impl.acl.authority import Authority
-    from splitbrain.impl.features.events import Heard
-    from splitbrain.impl.server.agent_tokens import AgentTokens
-    from splitbrain.impl.server.local import Local
-    from splitbrain.impl.server.wan import Wan
 
 Result = TypeVar("Result")
 Item = TypeVar("Item")
@@ -47,78 +38,6 @@ LEADER_UNKNOWN: Header = (b"x-consul-knownleader", b"false")
 JUST_HEARD: Header = (b"x-consul-lastcontact", b"0")
 TOKEN_HEADERS = frozenset((b"x-consul-token", b"authorization"))
 FILTERED: Header = (b"x-consul-results-filtered-by-acls", b"true")
-
-
-class Agent(Protocol):
-    """What the API needs of an agent."""
-
-    config: AgentConfig
-    tokens: AgentTokens
-
-    async def authority(self, token: str) -> Authority:
-        """What whoever has the token may do. Raises RequestFailed."""
-        ...
-
-    @property
-    def tls(self) -> Contexts: ...
-
-    @property
-    def local(self) -> Local: ...
-
-    @property
-    def events(self) -> Heard: ...
-
-    async def request(self, request: Request[Result], options: Options) -> Reply[Result]:
-        """Raises RequestFailed."""
-        ...
-
-    def members(self) -> list[Member]: ...
-
-    def local_member(self) -> Member: ...
-
-    @property
-    def wan(self) -> Wan | None: ...
-
-    @property
-    def coordinate(self) -> Coordinate:
-        """Where this agent is, as far as it knows."""
-        ...
-
-    async def join(self, addresses: Sequence[str], *, wan: bool = False) -> int:
-        """Raises RequestFailed if none was reached."""
-        ...
-
-    @property
-    def reload(self) -> Callable[[], Awaitable[Sequence[str]]]:
-        """Read the configuration files again. Returns what waits for a restart. Raises RequestFailed."""
-        ...
-
-    async def begin_leaving(self) -> None:
-        """Leave and stop. Returns when the others can know."""
-        ...
-
-    def force_leave(self, name: str, prune: bool, *, wan: bool = False) -> None: ...
-
-    def now_ns(self) -> int:
-        """For measuring how long something takes."""
-        ...
-
-    @property
-    def samples(self) -> Samples: ...
-
-    def stats(self) -> dict[str, dict[str, str]]: ...
-
-    def gauges(self) -> dict[str, float]: ...
-
-    def counters(self) -> dict[str, int]: ...
-
-    def new_id(self) -> str:
-        """A UUID that nobody has."""
-        ...
-
-    def wall_time(self) -> str:
-        """Now, in ISO 8601."""
-        ...
 
 
 class Exchange(NamedTuple):

@@ -17,8 +17,7 @@ from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
 from uvicorn.server import ServerState
 
 from splitbrain.impl.config import HttpConfig
-from splitbrain.impl.http.application import Application
-from splitbrain.impl.http.exchange import Agent
+from splitbrain.impl.http.application import Application, RoutedAgent
 from splitbrain.impl.net.addresses import UNIX
 from splitbrain.impl.net.connection_limit import Guests
 from splitbrain.impl.ports import Listener, Ports
@@ -187,7 +186,7 @@ class _Closed(asyncio.Protocol):
         transport.close()
 
 
-async def serve(agent: Agent, ports: Ports) -> HttpServer:
+async def serve(agent: RoutedAgent, ports: Ports) -> HttpServer:
     """Listen where the configuration says. Raises OSError if the port is taken."""
     config = Config(
         cast(Any, Application(agent)),

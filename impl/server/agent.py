@@ -17,10 +17,11 @@ from uuid import UUID
 
 from splitbrain.impl.acl.authority import UNLIMITED, Authority
 from splitbrain.impl.config import AgentConfig, parse_address
-from splitbrain.impl.features import COMMANDS, DUTIES, TABLES
+from splitbrain.impl.features import COMMANDS, DUTIES, ROUTES, TABLES
 from splitbrain.impl.features.cluster import CLUSTER, cluster
 from splitbrain.impl.features.coordinate import keep_telling
 from splitbrain.impl.features.events import Heard
+from splitbrain.impl.features.server_tags import server_info
 from splitbrain.impl.gossip import Coordinate, Gossip, Member, UserEvent
 from splitbrain.impl.net.addresses import host_port
 from splitbrain.impl.ports import Address, Ports
@@ -44,14 +45,7 @@ from splitbrain.impl.server.recovery import recover
 from splitbrain.impl.server.routing import Router
 from splitbrain.impl.server.rpc_tls import RpcNetwork
 from splitbrain.impl.server.server_port import BETWEEN_SERVERS, ServerPort
-from splitbrain.impl.server.servers import (
-    ServerList,
-    describe_incompatibility,
-    lan_tags,
-    objections,
-    server_info,
-    tags_of,
-)
+from splitbrain.impl.server.servers import ServerList, describe_incompatibility, lan_tags, objections, tags_of
 from splitbrain.impl.server.wan import Wan
 from splitbrain.impl.state import StateMachine
 from splitbrain.impl.storage import Storage
@@ -69,6 +63,9 @@ async def _nothing_to_read() -> Sequence[str]:
 
 class Agent:
     """A server or client agent on its ports."""
+
+    routes = ROUTES
+    tables = TABLES
 
     def __init__(
         self,

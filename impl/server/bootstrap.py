@@ -17,17 +17,17 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol, TypeVar, cast
 
 import msgspec
 
+from splitbrain.impl.features.server_tags import ServerInfo
 from splitbrain.impl.formats.versions import add_version
 from splitbrain.impl.ports import Address, Disk, Ports
 from splitbrain.impl.raft import Configuration, Server
 from splitbrain.impl.requests import Inquiry, RequestFailed, Standing
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.rpc import ConnectionLost, Unreachable
-from splitbrain.impl.server.servers import ServerInfo
 
 FILE = "founding"
 """In the data directory."""
@@ -92,7 +92,7 @@ class Promise(Inquiry[Word], frozen=True, tag="Founding.Promise"):
     ballot: Ballot
 
     async def answer(self, server: Standing) -> Word:
-        return await server.founder.known_as(self.server).promise(self.ballot)
+        return await _founder_of(server).known_as(self.server).promise(self.ballot)
 
 
 class Accept(Inquiry[bool], frozen=True, tag="Founding.Accept"):
@@ -103,7 +103,9 @@ class Accept(Inquiry[bool], frozen=True, tag="Founding.Accept"):
     configuration: Configuration
 
     async def answer(self, server: Standing) -> bool:
-        return await server.founder.known_as(self.server).accept(Accepted(self.ballot, self.configuration))
+        return (
+            await _founder_of(server).known_as(self.server).accept(Accepted(self.ballot, self.configuration))
+        )
 
 
 class Begin(Inquiry[bool], frozen=True, tag="Founding.Begin"):
@@ -112,14 +114,21 @@ class Begin(Inquiry[bool], frozen=True, tag="Founding.Begin"):
     configuration: Configuration
 
     async def answer(self, server: Standing) -> bool:
-        await server.founder.begin(self.configuration)
+        await _founder_of(server).begin(self.configuration)
         return True
 
 
 class Asking(Standing, Protocol):
-    """Asks other servers."""
+    """A server that takes part in the bootstrap."""
+
+    @property
+    def founder(self) -> Founder: ...
 
     async def ask(self, address: Address, inquiry: Inquiry[Result]) -> Result: ...
+
+
+def _founder_of(server: Standing) -> Founder:
+    return cast(Asking, server).founder  # `Standing` leaves it out, because no feature may use it
 
 
 class Founder:

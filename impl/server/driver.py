@@ -25,7 +25,7 @@ import logging
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from splitbrain.impl.ports import Clock, Timer
 from splitbrain.impl.raft import (
@@ -45,12 +45,10 @@ from splitbrain.impl.raft import (
     Role,
     Snapshot,
 )
+from splitbrain.impl.records import Place
 from splitbrain.impl.state import StateMachine
 from splitbrain.impl.storage import Storage, StorageError
 from splitbrain.impl.telemetry.samples import Sample
-
-if TYPE_CHECKING:
-    from splitbrain.impl.features.near import Place
 
 TRANSFER_POLL_NS = 50_000_000
 

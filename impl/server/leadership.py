@@ -14,10 +14,10 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TypeVar
 
 from splitbrain.impl.features.feature import Duty
-from splitbrain.impl.features.near import Place
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.ports import Clock
 from splitbrain.impl.raft import ProposalRefused, Role
+from splitbrain.impl.records import Place
 from splitbrain.impl.server.driver import Driver, LeadershipLost
 from splitbrain.impl.state import Command, Store, encode_command
 

@@ -29,9 +29,10 @@ from splitbrain.impl.formats.durations import format_duration
 from splitbrain.impl.formats.versions import add_version
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.ports import Ports
+from splitbrain.impl.records import Probe, definition_key
 from splitbrain.impl.requests import Code, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
-from splitbrain.impl.server.probes import Judge, Probe, ask
+from splitbrain.impl.server.probes import Judge, ask
 from splitbrain.impl.state import StateError
 
 FILE = "services"
@@ -48,8 +49,6 @@ SETTLING_SECONDS = 1.0
 LOOK_NS = SECOND_NS
 """How often what has been critical for long is looked for."""
 
-MAINTENANCE_IDS = ("_node_maintenance", "_service_maintenance:")
-"""How the ids of such checks begin."""
 
 log = logging.getLogger("agent.local")
 
@@ -62,11 +61,7 @@ class _Kept(msgspec.Struct, frozen=True):
     services: tuple[Service, ...] = ()
     probes: tuple[Probe, ...] = ()
     tokens: dict[str, str] = {}
-    """With which they were registered, by `key_of`."""
-
-
-def key_of(row: Service | Check | Probe) -> str:
-    return f"{'service' if isinstance(row, Service) else 'check'}/{row.id}"
+    """With which they were registered, by `definition_key`."""
 
 
 class Local:
@@ -96,7 +91,7 @@ class Local:
         self._members = members
         self._tokens = tokens
         self._registrars: dict[str, str] = {}
-        """The tokens of whoever registered something, by `key_of`."""
+        """The tokens of whoever registered something, by `definition_key`."""
         self._changed = asyncio.Event()
         self.next_change = asyncio.Event()
         """Set, and replaced, by each change: whoever waits takes it before he looks."""
@@ -119,7 +114,10 @@ class Local:
         async with self._writing:
             others = self._checks_of(service.id) - wanted.keys() if alone else set()
             services = {**self.services, service.id: service}
-            registrars = {key_of(service): token, **{key_of(probe): token for probe in wanted.values()}}
+            registrars = {
+                definition_key(service): token,
+                **{definition_key(probe): token for probe in wanted.values()},
+            }
             await self._keep(services, {**self._probes, **wanted}, others, registrars=registrars)
             self.services[service.id] = service
             for id_ in sorted(others):
@@ -147,7 +145,7 @@ class Local:
         """Raises OSError."""
         async with self._writing:
             probes = {**self._probes, probe.id: probe}
-            await self._keep(self.services, probes, registrars={key_of(probe): token})
+            await self._keep(self.services, probes, registrars={definition_key(probe): token})
             self._take(probe)
         self._change()
 
@@ -220,7 +218,7 @@ class Local:
             tuple(one for id_, one in services.items() if id_ not in defined[0]),
             tuple(one for id_, one in probes.items() if id_ not in defined[1] and id_ not in gone),
         )
-        known = {*map(key_of, kept.services), *map(key_of, kept.probes)}
+        known = {*map(definition_key, kept.services), *map(definition_key, kept.probes)}
         told = {**self._registrars, **(registrars or {})}
         tokens = {name: token for name, token in told.items() if token and name in known}
         kept = msgspec.structs.replace(kept, tokens=tokens)
@@ -392,10 +390,10 @@ class Local:
             await self._ports.clock.sleep(SECOND_NS)
 
     def _token_of(self, row: Service | Check) -> str:
-        defined = {*map(key_of, self._config.services), *map(key_of, self._config.checks)}
-        if key_of(row) in defined:
-            return self._config.definition_tokens.get(key_of(row)) or self._tokens.registration
-        return self._registrars.get(key_of(row), "") or self._tokens.default
+        defined = {*map(definition_key, self._config.services), *map(definition_key, self._config.checks)}
+        if definition_key(row) in defined:
+            return self._config.definition_tokens.get(definition_key(row)) or self._tokens.registration
+        return self._registrars.get(definition_key(row), "") or self._tokens.default
 
     async def _sync(self) -> bool:
         """Whether the catalog has taken all. Raises RequestFailed."""
@@ -475,19 +473,3 @@ class Local:
 def _names(part: catalog.Register) -> str:
     names = [*(one.name for one in part.services), *(one.name for one in part.checks)]
     return ", ".join(names) or "the node"
-
-
-def node_check(reason: str) -> Probe:
-    """The whole node is under maintenance."""
-    return Probe("_node_maintenance", "Node Maintenance Mode", reason or _no_reason("node"))
-
-
-def service_check(id_: str, reason: str) -> Probe:
-    name = f"_service_maintenance:{id_}"
-    return Probe(name, "Service Maintenance Mode", reason or _no_reason("service"), id_)
-
-
-def _no_reason(what: str) -> str:
-    return (
-        f"Maintenance mode is enabled for this {what}, but no reason was provided. This is a default message."
-    )

@@ -19,6 +19,7 @@ from uuid import UUID
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features.cluster import Autopilot, Configure, Name, cluster
 from splitbrain.impl.features.feature import Leader
+from splitbrain.impl.features.server_tags import ServerInfo, server_info
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.raft import (
@@ -33,7 +34,6 @@ from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.reconciling import Known, Newcomer, Probation, wanted_change
 from splitbrain.impl.server.routing import Router
 from splitbrain.impl.server.rpc import ConnectionLost, Unreachable
-from splitbrain.impl.server.servers import ServerInfo, server_info
 
 SECOND_NS = 1_000_000_000
 RECONCILE_INTERVAL_NS = 60 * SECOND_NS

@@ -28,8 +28,8 @@ from urllib.parse import SplitResult, unquote_to_bytes, urljoin, urlsplit
 import httptools
 import msgspec
 
-from splitbrain.impl.features.catalog import CRITICAL, PASSING, WARNING
 from splitbrain.impl.ports import Address, Ports
+from splitbrain.impl.records import CRITICAL, PASSING, WARNING, Probe
 from splitbrain.impl.tls.stream import Session, TlsProtocol
 
 SECOND_NS = 1_000_000_000
@@ -43,39 +43,6 @@ END_SECONDS = 1.0
 
 Finding = tuple[str, str]
 """A status, and words for it."""
-
-
-class Probe(msgspec.Struct, frozen=True):
-    """A check, as it was ordered."""
-
-    id: str
-    name: str
-    notes: str = ""
-    service_id: str = ""
-    status: str = CRITICAL
-    """Until it is known."""
-    ttl_ns: int = 0
-    http: str = ""
-    method: str = "GET"
-    header: dict[str, tuple[str, ...]] = {}
-    body: str = ""
-    tcp: str = ""
-    script: tuple[str, ...] = ()
-    interval_ns: int = 0
-    timeout_ns: int = 0
-    successes_before_passing: int = 0
-    failures_before_warning: int = 0
-    failures_before_critical: int = 0
-    deregister_after_ns: int = 0
-    """The service goes if it is critical for so long; 0: it stays."""
-    tls_skip_verify: bool = False
-    tls_server_name: str = ""
-    disable_redirects: bool = False
-
-    @property
-    def type(self) -> str:
-        kinds = {"http": self.http, "tcp": self.tcp, "script": self.script, "ttl": self.ttl_ns}
-        return next((kind for kind, given in kinds.items() if given), "maintenance")
 
 
 async def ask(probe: Probe, ports: Ports) -> Finding:

@@ -12,13 +12,10 @@ from typing import Any, Protocol, TypeVar
 import msgspec
 
 from splitbrain.impl.ports import Ports
-from splitbrain.impl.requests import Options, Reply, Request
+from splitbrain.impl.requests import Options, Reply, Request, wait_ns
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.state import Query, Store
 
-SECOND_NS = 1_000_000_000
-DEFAULT_WAIT_NS = 300 * SECOND_NS
-WAIT_MAX_NS = 600 * SECOND_NS
 JITTER_FRACTION = 16
 """Up to a sixteenth is added to each wait, lest all who wait come back together."""
 
@@ -45,11 +42,6 @@ def after_waiting(options: Options, waited_ns: int) -> Options:
     if options.min_index == 0:
         return options
     return msgspec.structs.replace(options, wait_ns=max(1, wait_ns(options) - waited_ns))
-
-
-def wait_ns(options: Options) -> int:
-    """How long a blocking query waits, before jitter."""
-    return min(max(options.wait_ns, 0) or DEFAULT_WAIT_NS, WAIT_MAX_NS)
 
 
 class Queries:

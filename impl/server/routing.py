@@ -37,6 +37,8 @@ import msgspec
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import kv, txn
 from splitbrain.impl.features.cluster import cluster
+from splitbrain.impl.features.distances import nearest
+from splitbrain.impl.features.server_tags import ServerInfo
 from splitbrain.impl.gossip import Gossip
 from splitbrain.impl.ports import Address, Disk, Ports
 from splitbrain.impl.raft import NotLeader, ProposalRefused, Raft
@@ -52,13 +54,12 @@ from splitbrain.impl.requests import (
     has_effect,
 )
 from splitbrain.impl.server.bootstrap import Founder
-from splitbrain.impl.server.distances import nearest
 from splitbrain.impl.server.driver import Driver, LeadershipLost
 from splitbrain.impl.server.guard import Guard
 from splitbrain.impl.server.pool import Pool
 from splitbrain.impl.server.queries import Queries, after_waiting, wait_ns_max
 from splitbrain.impl.server.rpc import Clients, ConnectionLost, Unreachable
-from splitbrain.impl.server.servers import ServerInfo, ServerList
+from splitbrain.impl.server.servers import ServerList
 from splitbrain.impl.server.wan import Wan
 from splitbrain.impl.state import Command, Query, encode_command
 from splitbrain.impl.telemetry.samples import Samples

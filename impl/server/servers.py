@@ -8,13 +8,11 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
 
 from splitbrain.impl.config import AgentConfig
+from splitbrain.impl.features.server_tags import ServerInfo
 from splitbrain.impl.formats.versions import USE_NEWER
 from splitbrain.impl.gossip import Member
-from splitbrain.impl.net.addresses import host_port
-from splitbrain.impl.ports import Address
 from splitbrain.impl.version import VERSION
 
 FLAVOR = "proconsul"
@@ -29,22 +27,6 @@ Version 2 is implied by the `flavor` tag, as in release d0c180e. A later version
 
 _BUILD_OF_RPC_1 = "1.0.0"
 """Identifies the agents of release ba1630d, which have no `flavor` tag. Consul's builds include a commit."""
-
-
-@dataclass(frozen=True, slots=True)
-class ServerInfo:
-    """A server agent."""
-
-    id: str
-    name: str
-    address: Address
-    """Of its server port."""
-    expect: int
-    """With how many servers it waits to bootstrap; 0: it does not."""
-
-    @property
-    def text(self) -> str:
-        return host_port(*self.address)
 
 
 def tags_of(config: AgentConfig) -> dict[str, str]:
@@ -72,17 +54,6 @@ def lan_tags(config: AgentConfig) -> dict[str, str]:
     if config.server and config.serf_wan_port is not None:
         tags["wan_join_port"] = str(config.serf_wan_port)
     return tags
-
-
-def server_info(member: Member, datacenter: str) -> ServerInfo | None:
-    """The server that this member is; None if it is none of this datacenter, or its tags make no sense."""
-    tags = member.tags
-    if tags.get("role") != "consul" or tags.get("dc") != datacenter or "id" not in tags:
-        return None
-    port, expect = tags.get("port", ""), tags.get("expect", "0")
-    if not port.isdecimal() or not expect.isdecimal() or not 0 < int(port) < 65536:
-        return None
-    return ServerInfo(tags["id"], member.name, (member.address[0], int(port)), int(expect))
 
 
 def describe_incompatibility(name: str, tags: Mapping[str, str]) -> str:

@@ -6,7 +6,7 @@ from splitbrain.impl.features.catalog import NODES
 from splitbrain.impl.features.kv import PAIRS
 from splitbrain.impl.features.operator import health_of, tolerance
 from splitbrain.impl.features.usage import usage
-from splitbrain.impl.http.exchange import Agent
+from splitbrain.impl.http.backend import Agent
 from splitbrain.impl.raft import Role
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.routing import Router

@@ -18,19 +18,13 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 
 from splitbrain.impl.config import AgentConfig
+from splitbrain.impl.features.server_tags import ServerInfo, server_info
 from splitbrain.impl.gossip import Gossip, Member
 from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.server.joining import join_configured
 from splitbrain.impl.server.keyring import PoolKeys
 from splitbrain.impl.server.pool import Pool
-from splitbrain.impl.server.servers import (
-    FLAVOR,
-    ServerInfo,
-    ServerList,
-    describe_incompatibility,
-    server_info,
-    tags_of,
-)
+from splitbrain.impl.server.servers import FLAVOR, ServerList, describe_incompatibility, tags_of
 
 SECOND_NS = 1_000_000_000
 LOOK_AGAIN_NS = 60 * SECOND_NS

@@ -10,13 +10,14 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
 
-from splitbrain.impl.config import NODE_ID_FILE
+from splitbrain.impl.config import NODE_ID_FILE, AgentConfig
 from splitbrain.impl.gossip import Gossip
-from splitbrain.impl.program import Program
+from splitbrain.impl.ports import Ports
 from splitbrain.impl.raft import Raft
 from splitbrain.impl.server import bootstrap, recovery
+from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.simulation.effects import Effects, Ledger
 from splitbrain.impl.simulation.gossip.invariants import GossipInvariants
 from splitbrain.impl.simulation.raft.invariants import RaftInvariants
@@ -27,6 +28,14 @@ from splitbrain.impl.storage.replay import SNAPSHOT_FILE
 
 DIGEST_INTERVAL = 16
 """A state's digest costs as much as a snapshot, so it is taken after every so many entries."""
+
+
+class Program(Protocol):
+    """One agent's process, as the watch uses it (`impl.program.Program`)."""
+
+    config: AgentConfig
+    make: Callable[[AgentConfig, Ports], Agent]
+    agent: Agent | None
 
 
 class Violated(Exception):

@@ -11,6 +11,7 @@ from operator import attrgetter
 
 import msgspec
 
+from splitbrain.impl.features import integrity
 from splitbrain.impl.features.catalog import Named
 from splitbrain.impl.state import Schema, Store
 
@@ -191,3 +192,12 @@ def view_token(store: Store, token: Token) -> TokenView:
 
 def view_role(store: Store, role: Role) -> RoleView:
     return RoleView(role, {policy.id: policy.name for policy in policies_of(store, role.policies)})
+
+
+def _expected_indexes(all_of: integrity.RowsOf) -> integrity.ExpectedIndexes:
+    yield SECRETS, [Named(one.secret, one.accessor) for one in all_of(TOKENS).values()]
+    policies = [Named(name_key("policy", one.name), one.id) for one in all_of(POLICIES).values()]
+    yield NAMES, policies + [Named(name_key("role", one.name), one.id) for one in all_of(ROLES).values()]
+
+
+integrity.MORE_INDEXES.append(_expected_indexes)

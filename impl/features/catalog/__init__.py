@@ -62,19 +62,14 @@ from splitbrain.impl.features.catalog.rows import (
     ALL_CHECKS,
     CHECK_IDS,
     CHECKS,
-    CRITICAL,
     MEMBER_CHECK,
     NODE_IDS,
     NODES,
-    PASSING,
     SERVICE_IDS,
     SERVICES,
     VERSIONS,
-    WARNING,
-    Check,
     Named,
     Node,
-    Service,
     check,
     is_too_deep,
     same,
@@ -82,6 +77,7 @@ from splitbrain.impl.features.catalog.rows import (
     version,
 )
 from splitbrain.impl.features.feature import Feature
+from splitbrain.impl.records import CRITICAL, PASSING, WARNING, Check, Service
 
 __all__ = [
     "ALL_CHECKS",

@@ -12,7 +12,6 @@ from splitbrain.impl.features.catalog.rows import (
     ALL_SERVICES,
     CHECK_IDS,
     CHECKS,
-    CRITICAL,
     DEPTH_MAX,
     GONE,
     MEMBER_CHECK,
@@ -21,10 +20,8 @@ from splitbrain.impl.features.catalog.rows import (
     SERVICE_IDS,
     SERVICES,
     VERSIONS,
-    Check,
     Named,
     Node,
-    Service,
     Version,
     check,
     checks_on,
@@ -33,6 +30,7 @@ from splitbrain.impl.features.catalog.rows import (
     service,
     services_on,
 )
+from splitbrain.impl.records import CRITICAL, Check, Service
 from splitbrain.impl.state import Command, Store
 
 TOO_DEEP = f"there is something more than {DEPTH_MAX} deep in it"

@@ -8,21 +8,11 @@ from collections.abc import Mapping
 from typing import Any
 
 from splitbrain.impl.features.catalog.changes import Deregister, Register
-from splitbrain.impl.features.catalog.rows import (
-    CRITICAL,
-    MEMBER_CHECK,
-    NODES,
-    PASSING,
-    Check,
-    Node,
-    Service,
-    check,
-    same,
-    service,
-)
+from splitbrain.impl.features.catalog.rows import MEMBER_CHECK, NODES, Node, check, same, service
 from splitbrain.impl.features.feature import AT_A_TIME, Leader, apply_all
+from splitbrain.impl.features.server_tags import server_info
 from splitbrain.impl.gossip import Member
-from splitbrain.impl.server.servers import server_info
+from splitbrain.impl.records import CRITICAL, PASSING, Check, Service
 from splitbrain.impl.state import Command, Store
 
 log = logging.getLogger("agent.leader")

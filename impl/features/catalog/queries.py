@@ -15,14 +15,13 @@ from splitbrain.impl.features.catalog.rows import (
     CHECKS,
     NODES,
     SERVICES,
-    Check,
     Node,
-    Service,
     checks_on,
     key_of,
     services_on,
     version,
 )
+from splitbrain.impl.records import Check, Service
 from splitbrain.impl.state import Query, Store
 
 

@@ -8,10 +8,11 @@ from uuid import UUID
 import msgspec
 
 from splitbrain.impl.features.catalog.changes import Deregister, Impossible, Register
-from splitbrain.impl.features.catalog.rows import CRITICAL, Address, Check, Node, Service
+from splitbrain.impl.features.catalog.rows import Node
 from splitbrain.impl.http import body
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import Response
+from splitbrain.impl.records import CRITICAL, Address, Check, Service
 from splitbrain.impl.requests import RequestFailed
 
 KINDS = ("", "connect-proxy", "mesh-gateway", "terminating-gateway", "ingress-gateway", "api-gateway")

@@ -16,11 +16,12 @@ from splitbrain.impl.features.catalog.queries import (
     OnNode,
     Proxies,
 )
-from splitbrain.impl.features.catalog.rows import Check, Node, Service
+from splitbrain.impl.features.catalog.rows import Node
 from splitbrain.impl.features.near import nearest_first
 from splitbrain.impl.http.exchange import Exchange, Route, worth
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
+from splitbrain.impl.records import Check, Service
 from splitbrain.impl.requests import Reply
 
 

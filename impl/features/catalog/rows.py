@@ -7,9 +7,8 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.impl.records import Check, Service
 from splitbrain.impl.state import Schema, Store
-
-PASSING, WARNING, CRITICAL = "passing", "warning", "critical"
 
 MEMBER_CHECK = "serfHealth"
 """What gossip says of a node."""
@@ -21,55 +20,6 @@ class Node(msgspec.Struct, frozen=True, array_like=True):
     address: str = ""
     tagged_addresses: dict[str, str] = {}
     meta: dict[str, str] = {}
-    create_index: int = 0
-    modify_index: int = 0
-
-
-class Address(msgspec.Struct, frozen=True, array_like=True):
-    """One of those that a service has besides."""
-
-    address: str
-    port: int
-
-
-class Service(msgspec.Struct, frozen=True, array_like=True):
-    """One instance, on one node."""
-
-    node: str
-    id: str
-    name: str
-    tags: tuple[str, ...] = ()
-    address: str = ""
-    port: int = 0
-    meta: dict[str, str] = {}
-    tagged_addresses: dict[str, Address] = {}
-    weight_passing: int = 1
-    weight_warning: int = 1
-    enable_tag_override: bool = False
-    kind: str = ""
-    """Of a proxy or a gateway. That, and the rest of it, is kept for those who ask."""
-    proxy: dict[str, Any] = {}
-    connect: dict[str, Any] = {}
-    socket_path: str = ""
-    create_index: int = 0
-    modify_index: int = 0
-
-
-class Check(msgspec.Struct, frozen=True, array_like=True):
-    node: str
-    id: str
-    name: str = ""
-    status: str = CRITICAL
-    notes: str = ""
-    output: str = ""
-    service_id: str = ""
-    """Empty: of the node itself."""
-    service_name: str = ""
-    service_tags: tuple[str, ...] = ()
-    type: str = ""
-    interval: str = ""
-    timeout: str = ""
-    definition: dict[str, Any] = {}
     create_index: int = 0
     modify_index: int = 0
 

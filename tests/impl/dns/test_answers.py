@@ -20,9 +20,9 @@ from splitbrain.impl.config import DnsConfig
 from splitbrain.impl.dns.answers import INSTANCES_MAX, respond
 from splitbrain.impl.features.catalog import Check, Node, Register, Service
 from splitbrain.impl.features.coordinate import Write
-from splitbrain.impl.features.near import Place
 from splitbrain.impl.features.query.rows import Dns, PreparedQuery, Put, Wanted
 from splitbrain.impl.gossip import Coordinate
+from splitbrain.impl.records import Place
 from splitbrain.impl.requests import DEFAULT
 from tests.impl.http.conftest import FakeAgent
 

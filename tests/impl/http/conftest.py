@@ -13,12 +13,13 @@ import pytest
 
 from splitbrain.impl.acl.authority import UNLIMITED, Authority
 from splitbrain.impl.config import AgentConfig
+from splitbrain.impl.features import ROUTES, TABLES
 from splitbrain.impl.features.kv import Get, ListKeys
-from splitbrain.impl.features.near import Place
 from splitbrain.impl.gossip import LAN, Coordinate, Gossip, Member
 from splitbrain.impl.http.application import Application
 from splitbrain.impl.ports import Address
 from splitbrain.impl.raft import Configuration, Server
+from splitbrain.impl.records import Place
 from splitbrain.impl.requests import DEFAULT, Code, Identity, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.server.driver import Observers
@@ -41,6 +42,9 @@ MEMBER = Member(
 
 class FakeAgent:
     """Answers at once, from one state machine."""
+
+    routes = ROUTES
+    tables = TABLES
 
     def __init__(self) -> None:
         self.config = AgentConfig(
@@ -99,7 +103,6 @@ class FakeAgent:
         return f"00000000-0000-4000-8000-{self.ids:012}"
 
     disk: Any = None
-    founder: Any = None
     pools: Any = ()
     wan: Any = None
     local: Any = None

@@ -10,8 +10,8 @@ import pytest
 
 from splitbrain.impl.features.catalog import Check, Deregister, Node, Register, Service
 from splitbrain.impl.features.coordinate import Write
-from splitbrain.impl.features.near import Place
 from splitbrain.impl.gossip import Coordinate
+from splitbrain.impl.records import Place
 from splitbrain.impl.state import Command, encode_command
 from tests.impl.http.conftest import Api
 

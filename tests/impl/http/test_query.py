@@ -12,10 +12,10 @@ import pytest
 
 from splitbrain.impl.features.catalog import Check, Node, Register, Service
 from splitbrain.impl.features.coordinate import Write
-from splitbrain.impl.features.near import Place
 from splitbrain.impl.features.query.execution import Asked, Execute, FindThere
 from splitbrain.impl.features.sessions import Create, Destroy, Session
 from splitbrain.impl.gossip import Coordinate
+from splitbrain.impl.records import Place
 from splitbrain.impl.requests import DEFAULT, Options, Reply, Request, RequestFailed
 from tests.impl.http.conftest import Api, FakeAgent
 

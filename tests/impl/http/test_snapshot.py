@@ -12,7 +12,7 @@ from typing import Any, cast
 
 import pytest
 
-from splitbrain.impl.features import snapshot
+from splitbrain.impl.features import TABLES, snapshot
 from splitbrain.impl.features.catalog import NODES
 from splitbrain.impl.features.kv import PAIRS
 from splitbrain.impl.formats.snapshot_archive import BrokenArchive, Meta, pack, unpack
@@ -108,7 +108,7 @@ def test_a_restore_whose_last_step_may_have_happened_is_not_said_to_have_failed(
             raise RequestFailed("leadership lost while committing log", Code.UNKNOWN)
 
     async def restore() -> None:
-        await snapshot.restore(await pack(Meta(1, 1, 0), states.empty().view().pieces()), "id", apply)
+        await snapshot.restore(await pack(Meta(1, 1, 0), states.empty().view().pieces()), TABLES, "id", apply)
 
     with pytest.raises(RequestFailed) as caught:
         asyncio.run(restore())

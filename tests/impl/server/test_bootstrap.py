@@ -12,13 +12,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from splitbrain.impl.features.server_tags import ServerInfo
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.raft import Configuration
 from splitbrain.impl.raft import Server as RaftServer
 from splitbrain.impl.real_ports import SystemClock
 from splitbrain.impl.server.bootstrap import FILE, Accepted, Ballot, Founder, Ledger
 from splitbrain.impl.server.rpc import Unreachable
-from splitbrain.impl.server.servers import ServerInfo
 
 EXPECT = 3
 

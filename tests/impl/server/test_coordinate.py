@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from splitbrain.impl.features import coordinate
 from splitbrain.impl.features.coordinate import WAITING_MAX, Get, Tell
-from splitbrain.impl.features.near import Place
+from splitbrain.impl.features.distances import nearest, servers
 from splitbrain.impl.gossip import Coordinate, Member
 from splitbrain.impl.gossip.config import MILLISECOND, SECOND
+from splitbrain.impl.records import Place
 from splitbrain.impl.requests import Options, RequestFailed
-from splitbrain.impl.server.distances import nearest, servers
 
 
 @pytest.mark.anyio

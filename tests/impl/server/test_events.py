@@ -10,7 +10,8 @@ import msgspec
 import pytest
 
 from splitbrain.impl import gossip
-from splitbrain.impl.features.events import KEPT, PREFIX, Event, Heard
+from splitbrain.impl.features.events import KEPT, PREFIX, Heard
+from splitbrain.impl.records import Event
 from tests.impl.http.conftest import Api
 
 pytestmark = pytest.mark.anyio

@@ -13,7 +13,8 @@ import pytest
 
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.real_ports import SystemDisk, system_ports
-from splitbrain.impl.server.probes import Probe, ask
+from splitbrain.impl.records import Probe
+from splitbrain.impl.server.probes import ask
 
 pytestmark = pytest.mark.anyio
 

@@ -17,10 +17,11 @@ from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import services
 from splitbrain.impl.features.catalog import Deregister, OnNode, Register, Service
 from splitbrain.impl.real_ports import SystemDisk, system_ports
+from splitbrain.impl.records import Probe
 from splitbrain.impl.requests import Options, Reply
 from splitbrain.impl.server import local
 from splitbrain.impl.server.agent_tokens import AgentTokens
-from splitbrain.impl.server.probes import Probe, ask
+from splitbrain.impl.server.probes import ask
 from splitbrain.impl.settings.load import load
 from tests.impl.http.conftest import Api
 

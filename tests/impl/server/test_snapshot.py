@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.impl.features import catalog, snapshot
+from splitbrain.impl.features import TABLES, catalog, snapshot
 from splitbrain.impl.features.catalog.queries import ListNodes
 from splitbrain.impl.features.kv import Set
 from splitbrain.impl.formats.snapshot_archive import Meta, pack
@@ -50,7 +50,7 @@ async def test_servers_that_are_written_to_go_over_to_a_restored_state_together(
         while True:
             attempts += 1
             try:
-                await snapshot.restore(archive, f"attempt {attempts}", apply)
+                await snapshot.restore(archive, TABLES, f"attempt {attempts}", apply)
                 break
             except RequestFailed as error:  # on a busy machine a leader may miss its lease
                 assert "lead" in str(error), error
@@ -93,7 +93,7 @@ async def test_a_leader_that_dies_in_the_middle_of_a_restore_leaves_the_old_stat
 
         archive = await foreign("key", *(f"{n}/{'x' * 200}" for n in range(4000)))
         try:
-            await snapshot.restore(archive, "id", apply)
+            await snapshot.restore(archive, TABLES, "id", apply)
             expected = b"restored"
         except RequestFailed as error:
             assert "nothing is restored" in str(error)

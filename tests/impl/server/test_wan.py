@@ -28,11 +28,12 @@ from splitbrain.impl.features.catalog import Node as CatalogNode
 from splitbrain.impl.features.catalog import Register, Service
 from splitbrain.impl.features.cluster import Name
 from splitbrain.impl.features.datacenters import Datacenters
-from splitbrain.impl.features.events import Event, Fire
+from splitbrain.impl.features.events import Fire
 from splitbrain.impl.features.keyring import KeyringOperation
 from splitbrain.impl.features.kv import PAIRS, Get, Set
 from splitbrain.impl.features.query.rows import Failover, PreparedQuery, Put, Wanted
 from splitbrain.impl.gossip import keys
+from splitbrain.impl.records import Event
 from splitbrain.impl.requests import Code, Options, Reply, RequestFailed
 from splitbrain.impl.server import rpc
 from splitbrain.impl.server.routing import _Silent

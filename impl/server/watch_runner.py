@@ -17,9 +17,9 @@ from urllib.parse import quote, urlencode
 from splitbrain.impl.config import SECOND_NS
 from splitbrain.impl.features.catalog import PASSING
 from splitbrain.impl.formats.durations import parse_duration
-from splitbrain.impl.http.application import Application
-from splitbrain.impl.http.exchange import Agent
+from splitbrain.impl.http.application import Application, RoutedAgent
 from splitbrain.impl.ports import Ports
+from splitbrain.impl.records import Probe
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server import probes
 from splitbrain.impl.watches.config import HttpHandler, Watch
@@ -29,7 +29,7 @@ log = logging.getLogger("agent.watch")
 
 
 class Watches:
-    def __init__(self, agent: Agent, ports: Ports) -> None:
+    def __init__(self, agent: RoutedAgent, ports: Ports) -> None:
         self._api = Application(agent)
         self._ports = ports
         self._default_token = ""
@@ -106,7 +106,7 @@ class Watches:
             log.error("%s: the handler failed: %s", watch, output)
 
     async def _call(self, handler: HttpHandler, index: str, data: str) -> tuple[bool, str]:
-        request = probes.Probe(
+        request = Probe(
             id="",
             name="",
             http=handler.path,

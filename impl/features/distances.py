@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from math import inf
 
+from splitbrain.impl.features.server_tags import server_info
 from splitbrain.impl.gossip import Coordinate, Gossip
-from splitbrain.impl.server.servers import server_info
 
 
 def servers(gossip: Gossip) -> dict[str, dict[str, Coordinate | None]]:

@@ -1,0 +1,24 @@
+"""The critical checks that put a node or a service into maintenance mode."""
+
+from __future__ import annotations
+
+from splitbrain.impl.records import Probe
+
+MAINTENANCE_IDS = ("_node_maintenance", "_service_maintenance:")
+"""The prefixes of the ids of maintenance checks."""
+
+
+def node_check(reason: str) -> Probe:
+    """Return the check that marks the whole node as under maintenance."""
+    return Probe("_node_maintenance", "Node Maintenance Mode", reason or _no_reason("node"))
+
+
+def service_check(id_: str, reason: str) -> Probe:
+    name = f"_service_maintenance:{id_}"
+    return Probe(name, "Service Maintenance Mode", reason or _no_reason("service"), id_)
+
+
+def _no_reason(what: str) -> str:
+    return (
+        f"Maintenance mode is enabled for this {what}, but no reason was provided. This is a default message."
+    )

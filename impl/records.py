@@ -1,0 +1,123 @@
+"""Value types that the configuration, the HTTP layer, the features and the server share.
+
+They are stored and sent between agents. Add a field only at the end, and with a default.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+
+from splitbrain.impl.gossip import Coordinate
+
+PASSING, WARNING, CRITICAL = "passing", "warning", "critical"
+
+
+class Address(msgspec.Struct, frozen=True, array_like=True):
+    """A tagged address of a service."""
+
+    address: str
+    port: int
+
+
+class Service(msgspec.Struct, frozen=True, array_like=True):
+    """One instance of a service, on one node."""
+
+    node: str
+    id: str
+    name: str
+    tags: tuple[str, ...] = ()
+    address: str = ""
+    port: int = 0
+    meta: dict[str, str] = {}
+    tagged_addresses: dict[str, Address] = {}
+    weight_passing: int = 1
+    weight_warning: int = 1
+    enable_tag_override: bool = False
+    kind: str = ""
+    """Of a proxy or a gateway. That, and the rest of it, is kept for those who ask."""
+    proxy: dict[str, Any] = {}
+    connect: dict[str, Any] = {}
+    socket_path: str = ""
+    create_index: int = 0
+    modify_index: int = 0
+
+
+class Check(msgspec.Struct, frozen=True, array_like=True):
+    """A check and its latest result."""
+
+    node: str
+    id: str
+    name: str = ""
+    status: str = CRITICAL
+    notes: str = ""
+    output: str = ""
+    service_id: str = ""
+    """Empty: of the node itself."""
+    service_name: str = ""
+    service_tags: tuple[str, ...] = ()
+    type: str = ""
+    interval: str = ""
+    timeout: str = ""
+    definition: dict[str, Any] = {}
+    create_index: int = 0
+    modify_index: int = 0
+
+
+class Probe(msgspec.Struct, frozen=True):
+    """The definition of a check that an agent runs."""
+
+    id: str
+    name: str
+    notes: str = ""
+    service_id: str = ""
+    status: str = CRITICAL
+    """Until it is known."""
+    ttl_ns: int = 0
+    http: str = ""
+    method: str = "GET"
+    header: dict[str, tuple[str, ...]] = {}
+    body: str = ""
+    tcp: str = ""
+    script: tuple[str, ...] = ()
+    interval_ns: int = 0
+    timeout_ns: int = 0
+    successes_before_passing: int = 0
+    failures_before_warning: int = 0
+    failures_before_critical: int = 0
+    deregister_after_ns: int = 0
+    """The service goes if it is critical for so long; 0: it stays."""
+    tls_skip_verify: bool = False
+    tls_server_name: str = ""
+    disable_redirects: bool = False
+
+    @property
+    def type(self) -> str:
+        kinds = {"http": self.http, "tcp": self.tcp, "script": self.script, "ttl": self.ttl_ns}
+        return next((kind for kind, given in kinds.items() if given), "maintenance")
+
+
+def definition_key(row: Service | Check | Probe) -> str:
+    """Return a key that is unique among a node's services and checks."""
+    return f"{'service' if isinstance(row, Service) else 'check'}/{row.id}"
+
+
+class Place(msgspec.Struct, frozen=True, array_like=True):
+    """The network coordinate that a node has reported."""
+
+    node: str
+    coordinate: Coordinate
+
+
+class Event(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A user event, as gossip carries it. Consul's agents use the same fields."""
+
+    id: str = msgspec.field(name="ID")
+    name: str = msgspec.field(name="n")
+    payload: bytes = msgspec.field(name="p", default=b"")
+    node: str = msgspec.field(name="nf", default="")
+    """A pattern of the names of nodes for which it is meant, if there is one, like the others."""
+    service: str = msgspec.field(name="sf", default="")
+    tag: str = msgspec.field(name="tf", default="")
+    version: int = msgspec.field(name="v", default=0)
