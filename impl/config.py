@@ -21,8 +21,7 @@ from splitbrain.impl.raft import Config as RaftConfig
 from splitbrain.impl.tls.settings import TlsConfig
 
 if TYPE_CHECKING:
-    from splitbrain.impl.features.catalog import Service
-    from splitbrain.impl.server.probes import Probe
+    from splitbrain.impl.records import Probe, Service
     from splitbrain.impl.watches.config import Watch
 
 SECOND_NS = 1_000_000_000
@@ -198,7 +197,7 @@ class AgentConfig:
     """Those of the configuration files, which need not be registered, and their checks."""
     checks: tuple[Probe, ...] = ()
     definition_tokens: dict[str, str] = field(default_factory=dict, repr=False)
-    """The `token` of each of these services and checks, by `local.key_of`."""
+    """The `token` of each of these services and checks, by `records.definition_key`."""
     watches: tuple[Watch, ...] = ()
     enable_script_checks: bool = False
     """Of those that are registered over HTTP."""

@@ -98,6 +98,7 @@ NOT_ADJUSTABLE = "this is not adjustable"
 KEYS: dict[str, Key] = {
     # Who this is
     "server": _switch("Run as a server, which stores the state and takes part in Raft", "server"),
+    "dev": _switch("The same as -dev. Consul does not have this key"),
     "datacenter": _text("The datacenter's name", "datacenter"),
     "node_name": _text("The node's name, unique in the datacenter (default: the host name)", "node"),
     "node_id": _text("The node's id, a UUID (default: generated, and kept in the data directory)", "node-id"),

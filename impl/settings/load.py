@@ -193,6 +193,7 @@ def _agent_config(
 ) -> tuple[AgentConfig, set[str]]:
     """The configuration, and the keys that it depends on."""
     read = _Reader(settings, warnings)
+    dev = read.switch("dev", False) or dev
     server = read.switch("server", dev)
     bootstrap = read.switch("bootstrap", dev and server)
     expect = read.count("bootstrap_expect", 1 if bootstrap else 0, 0)

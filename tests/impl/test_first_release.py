@@ -17,6 +17,7 @@ SETTINGS = [
     # The flag, if there is one; the key; the value; the field of AgentConfig; the field's value.
     ("bootstrap", "bootstrap", True, "bootstrap_expect", 1),
     ("bootstrap-expect", "bootstrap_expect", 3, "bootstrap_expect", 3),
+    ("dev", "dev", True, "dev", True),
     ("server", "server", True, "server", True),
     ("bind", "bind_addr", "127.0.0.7", "bind_addr", "127.0.0.7"),
     ("advertise", "advertise_addr", "127.0.0.7", "advertise_addr", "127.0.0.7"),
