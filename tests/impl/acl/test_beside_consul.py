@@ -1,16 +1,16 @@
-"""Random policies on a real Consul and on proconsul: their tokens may do the same, and are told the same.
+"""Tokens with random policies have the same rights on proconsul as on a real Consul, and get the same errors.
 
-Skipped where there is no `consul`.
+One test compares proconsul with a recording, and the others with the `consul` on the PATH.
 """
 
 from __future__ import annotations
 
+import contextlib
 import http.client
 import json
 import os
 import random
 import re
-import shutil
 import subprocess
 import sys
 import time
@@ -20,15 +20,18 @@ from typing import Any
 
 import pytest
 
-CONSUL = shutil.which("consul")
+from tests.support import recordings
+from tests.support.addresses import subnet
+from tests.support.recordings import CONSUL, Exchange, needs_consul
+
+PROCONSUL = [sys.executable, "-m", "splitbrain.impl"]
+RECORDED_ROUNDS = 15
 ROUNDS = 200 if os.environ.get("SPLITBRAIN_NIGHTLY") else 15
 ROOT = "11111111-1111-4111-8111-111111111111"
 UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 TOLD = ("Key", "Node", "Service", "ServiceName", "CheckID", "Name", "Token", "SecretID", "OpIndex", "What")
 """What is compared of an answer: all else has nothing to do with who asks."""
-
-pytestmark = pytest.mark.skipif(CONSUL is None, reason="no `consul` on PATH")
 
 
 class Side:
@@ -74,12 +77,12 @@ class Side:
             return status, UUID.sub("ID", answer.replace(self.address, "ADDRESS")), filtered
         return status, sorted(_told(answer)), filtered
 
-    def await_ready(self) -> None:
+    def await_entries(self, path: str, count: int) -> None:
         deadline = time.monotonic() + 60
         while True:
             try:
-                status, checks, _ = self.ask(ROOT, "GET", "/v1/health/node/n1")
-                if status == 200 and checks:
+                status, entries, _ = self.ask(ROOT, "GET", path)
+                if status == 200 and len(entries) >= count:
                     return
             except OSError:
                 pass
@@ -100,33 +103,34 @@ def _told(answer: Any, name: str = "") -> Iterator[str]:
             yield f"{name}={re.sub(r'modify index [0-9]+', 'modify index', text)}"
 
 
+@contextlib.contextmanager
+def running(command: list[str], directory: Path) -> Iterator[Side]:
+    """Start an agent, and give it keys, nodes, services, a session and a prepared query."""
+    side = Side(command, f"{subnet()}.1", directory)
+    try:
+        side.await_entries("/v1/health/node/n1", 1)
+        for method, path, body in (
+            *(("PUT", f"/v1/kv/{key}", "x") for key in ("a", "app/one", "app/two", "b/c")),
+            *(("PUT", "/v1/catalog/register", _registration(node, "web")) for node in ("n2", "m3")),
+            ("PUT", "/v1/catalog/register", _registration("n2", "db")),
+            ("PUT", "/v1/agent/service/register", {"Name": "web", "Check": {"TTL": "1h"}}),
+            ("PUT", "/v1/session/create", {"Name": "s", "Node": "n2", "NodeChecks": []}),
+        ):
+            assert side.ask(ROOT, method, path, body)[0] == 200, (path, body)
+        query = {"Name": "find-web", "Service": {"Service": "web"}, "Token": ""}
+        side.query = side.ask(ROOT, "POST", "/v1/query", query)[1]["ID"]
+        side.await_entries("/v1/health/checks/web", 3)  # the agent's own service reaches the catalog later
+        yield side
+    finally:
+        side.process.kill()
+        side.process.wait()
+
+
 @pytest.fixture(scope="module")
 def sides(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Side, Side]]:
-    """Consul and proconsul, with the same in them."""
     directory = tmp_path_factory.mktemp("sides")
-    assert CONSUL is not None
-    both = (
-        Side([CONSUL], "127.0.0.21", directory),
-        Side([sys.executable, "-m", "splitbrain.impl"], "127.0.0.22", directory),
-    )
-    try:
-        for side in both:
-            side.await_ready()
-            for method, path, body in (
-                *(("PUT", f"/v1/kv/{key}", "x") for key in ("a", "app/one", "app/two", "b/c")),
-                *(("PUT", "/v1/catalog/register", _registration(node, "web")) for node in ("n2", "m3")),
-                ("PUT", "/v1/catalog/register", _registration("n2", "db")),
-                ("PUT", "/v1/agent/service/register", {"Name": "web", "Check": {"TTL": "1h"}}),
-                ("PUT", "/v1/session/create", {"Name": "s", "Node": "n2", "NodeChecks": []}),
-            ):
-                assert side.ask(ROOT, method, path, body)[0] == 200, (path, body)
-            query = {"Name": "find-web", "Service": {"Service": "web"}, "Token": ""}
-            side.query = side.ask(ROOT, "POST", "/v1/query", query)[1]["ID"]
-        yield both
-    finally:
-        for side in both:
-            side.process.kill()
-            side.process.wait()
+    with running([str(CONSUL)], directory) as consul, running(PROCONSUL, directory) as proconsul:
+        yield consul, proconsul
 
 
 def _registration(node: str, service: str) -> dict[str, Any]:
@@ -199,28 +203,56 @@ WRITES: tuple[tuple[str, str, Any], ...] = (
 )
 
 
-def _made(both: tuple[Side, Side], number: int, rules: str) -> str:
-    """A token with that policy, the same on both; returns the secret."""
+INVALID_SECRETS = ("", "22222222-2222-4222-8222-222222222222", "deny")
+
+
+def token_exchanges(side: Side, secret: str, about: str) -> Iterator[Exchange]:
+    """Send every request with one token, which `about` describes."""
+    for method, path, body in (*(("GET", path, None) for path in READS), *WRITES):
+        yield (method, path, body, about), side.told(secret, method, path, body)
+
+
+def policy_exchanges(side: Side, number: int) -> Iterator[Exchange]:
+    """Create a token with a random policy, and send every request with it."""
     secret, accessor = (f"{kind}0000000-0000-4000-8000-{number:012}" for kind in "ab")
-    for side in both:
-        policy = {"Name": f"policy-{number}", "Rules": rules}
-        assert side.ask(ROOT, "PUT", "/v1/acl/policy", policy)[0] == 200, rules
-        token = {"AccessorID": accessor, "SecretID": secret, "Policies": [{"Name": policy["Name"]}]}
-        assert side.ask(ROOT, "PUT", "/v1/acl/token", token)[0] == 200
-    return secret
+    rules = _policy(random.Random(number))
+    policy = {"Name": f"policy-{number}", "Rules": rules}
+    assert side.ask(ROOT, "PUT", "/v1/acl/policy", policy)[0] == 200, rules
+    token = {"AccessorID": accessor, "SecretID": secret, "Policies": [{"Name": policy["Name"]}]}
+    assert side.ask(ROOT, "PUT", "/v1/acl/token", token)[0] == 200
+    yield from token_exchanges(side, secret, rules)
 
 
+def recorded_exchanges(side: Side) -> Iterator[Exchange]:
+    """Each response depends on all earlier requests, so this is one test with its own agent."""
+    for number in range(RECORDED_ROUNDS):
+        yield from policy_exchanges(side, number)
+    for secret in INVALID_SECRETS:
+        yield from token_exchanges(side, secret, secret)
+
+
+def test_responses_match_the_recording(tmp_path: Path) -> None:
+    with running(PROCONSUL, tmp_path) as proconsul:
+        recordings.assert_matches("acl", recorded_exchanges(proconsul))
+
+
+@recordings.records
+def test_record_consul(tmp_path: Path) -> None:
+    with running([str(CONSUL)], tmp_path) as consul:
+        recordings.save("acl", recorded_exchanges(consul))
+    with running([str(CONSUL)], tmp_path) as consul:
+        recordings.assert_matches("acl", recorded_exchanges(consul))
+
+
+@needs_consul
 @pytest.mark.parametrize("number", range(ROUNDS))
 def test_a_token_may_do_the_same_on_both(sides: tuple[Side, Side], number: int) -> None:
-    rules = _policy(random.Random(number))
-    secret = _made(sides, number, rules)
-    for method, path, body in (*(("GET", path, None) for path in READS), *WRITES):
-        consul, proconsul = (side.told(secret, method, path, body) for side in sides)
-        assert proconsul == consul, f"{method} {path} {body}, by\n{rules}"
+    for consul, proconsul in zip(*(policy_exchanges(side, number) for side in sides), strict=True):
+        assert proconsul == consul
 
 
-@pytest.mark.parametrize("secret", ["", "22222222-2222-4222-8222-222222222222", "deny"])
+@needs_consul
+@pytest.mark.parametrize("secret", INVALID_SECRETS)
 def test_who_has_no_token_that_counts_is_told_the_same(sides: tuple[Side, Side], secret: str) -> None:
-    for method, path, body in (*(("GET", path, None) for path in READS), *WRITES):
-        consul, proconsul = (side.told(secret, method, path, body) for side in sides)
-        assert proconsul == consul, f"{method} {path} {body}"
+    for consul, proconsul in zip(*(token_exchanges(side, secret, secret) for side in sides), strict=True):
+        assert proconsul == consul

@@ -1,50 +1,55 @@
-"""The same requests to a real Consul and to proconsul: the same answers. Skipped where there is no `consul`.
+"""proconsul responds to random requests as a real Consul does.
 
-`beside` says how they are compared, and docs/proconsul.md in which ways they differ.
+One test compares it with a recording, and the others with the `consul` on the PATH. `beside` defines what is
+compared, and docs/proconsul.md lists the known differences.
 """
 
 from __future__ import annotations
 
 import base64
+import contextlib
 import json
 import os
 import random
-import shutil
 import sys
 from collections.abc import Callable, Iterator
 from functools import partial
+from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
 import pytest
 
 from tests.impl.http.beside import Side, Step
+from tests.support import recordings
+from tests.support.addresses import subnet
+from tests.support.recordings import CONSUL, Exchange, needs_consul
 
-CONSUL = shutil.which("consul")
+PROCONSUL = [sys.executable, "-m", "splitbrain.impl"]
+RECORDED_SEEDS = 2
 SEEDS = 200 if os.environ.get("SPLITBRAIN_NIGHTLY") else 2
 STEPS = 150
 
-pytestmark = pytest.mark.skipif(CONSUL is None, reason="no `consul` on PATH")
+
+@contextlib.contextmanager
+def running(command: list[str], log: Path) -> Iterator[Side]:
+    side = Side(command, f"{subnet()}.1", log)
+    try:
+        side.await_ready()
+        side.ask("PUT", "/v1/operator/autopilot/configuration", b"{}")  # Consul stores one by itself
+        yield side
+    finally:
+        side.stop()
 
 
 @pytest.fixture(scope="module")
 def both(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Side, Side]]:
-    network, folder = (
-        f"127.{180 + os.getpid() % 20}.{os.getpid() // 20 % 250}",
-        tmp_path_factory.mktemp("both"),
-    )
-    sides = (
-        Side([str(CONSUL)], f"{network}.1", folder / "consul"),
-        Side([sys.executable, "-m", "splitbrain.impl"], f"{network}.2", folder / "proconsul"),
-    )
-    try:
-        for side in sides:
-            side.await_ready()
-            side.ask("PUT", "/v1/operator/autopilot/configuration", b"{}")  # Consul writes it down by itself
-        yield sides
-    finally:
-        for side in sides:
-            side.stop()
+    directory = tmp_path_factory.mktemp("both")
+    with (
+        running([str(CONSUL)], directory / "consul") as consul,
+        running(PROCONSUL, directory / "proconsul") as ours,
+    ):
+        yield consul, ours
 
 
 WHERE = ("", "", "", "dc=dc1", "dc=dc9", "stale", "consistent", "stale&consistent", "pretty", "index=x")
@@ -74,7 +79,7 @@ VERBS = (
 )
 SESSIONS: tuple[dict[str, Any], ...] = (
     {},
-    {"TTL": "30s"},
+    {"TTL": "1h"},
     {"Behavior": "delete"},
     {"NodeChecks": []},
     {"Checks": ["odd"]},
@@ -284,18 +289,13 @@ def on_the_cluster(r: random.Random) -> Step:
 DRAWS = (on_keys, on_the_catalog, on_queries, on_the_agent, on_the_cluster)
 
 
-@pytest.mark.parametrize("draw", DRAWS, ids=lambda draw: draw.__name__)
-@pytest.mark.parametrize("seed", range(SEEDS))
-def test_both_answer_alike(both: tuple[Side, Side], draw: Callable[[random.Random], Step], seed: int) -> None:
-    consul, ours = both
-    chance, before = random.Random(seed), []
+def random_exchanges(side: Side, draw: Callable[[random.Random], Step], seed: int) -> Iterator[Exchange]:
+    chance = random.Random(seed)
     for _ in range(STEPS):
         step = draw(chance)
-        before.append(step)
-        assert ours.do(step) == consul.do(step), before[-5:]
+        yield step, side.do(step)
     if draw is on_the_agent:
-        for side in both:
-            clear(side)
+        clear(side)
 
 
 def clear(side: Side) -> None:
@@ -308,9 +308,9 @@ def clear(side: Side) -> None:
     side.until(lambda: "own" not in json.loads(side.ask("GET", "/v1/catalog/services")[2]))
 
 
-def test_both_sort_by_distance_alike(both: tuple[Side, Side]) -> None:
-    consul, ours = both
-    # The agents tell their own, too, at any time: who is alone stays at the origin.
+def distance_exchanges(side: Side) -> Iterator[Exchange]:
+    """Give nodes coordinates, and request lists that are sorted by distance."""
+    # An agent may report its own coordinate at any time. Without peers, it stays at the origin.
     places = {"node": 0.0, "a": 0.001, "b": 0.010, "c": 0.021, "d": 0.033}
     steps = []
     for name, place in places.items():
@@ -321,18 +321,54 @@ def test_both_sort_by_distance_alike(both: tuple[Side, Side]) -> None:
             steps.append(Step("PUT", "/v1/catalog/register", given))
         coordinate = {"Vec": [place, *[0] * 7], "Error": 1.5, "Height": 1e-5}
         steps.append(Step("PUT", "/v1/coordinate/update", {"Node": name, "Coord": coordinate}))
-    for step in steps:
-        assert ours.do(step) == consul.do(step)
-    for side in both:
-        side.until(partial(side.has, "/v1/coordinate/node/d"))
+    yield from ((step, side.do(step)) for step in steps)
+    for name in places:
+        side.until(partial(side.has, f"/v1/coordinate/node/{name}"))
     lists = ("catalog/nodes", "catalog/service/sorted", "health/service/sorted", "health/state/warning")
-    for path in (*lists, "health/checks/sorted"):
-        for near in ("a", "C", "_agent", "_ip", "nobody", ""):
-            step = Step("GET", f"/v1/{path}?near={near}")
-            assert ours.do(step) == consul.do(step), step
-    for path in ("node/b", "node/nobody", "nodes"):
-        step = Step("GET", f"/v1/coordinate/{path}")
-        assert ours.do(step) == consul.do(step), step
-    for name in "abcd":
-        step = Step("PUT", "/v1/catalog/deregister", {"Node": name})
-        assert ours.do(step) == consul.do(step)
+    steps = [
+        Step("GET", f"/v1/{path}?near={near}")
+        for path in (*lists, "health/checks/sorted")
+        for near in ("a", "C", "_agent", "_ip", "nobody", "")
+    ]
+    steps += [Step("GET", f"/v1/coordinate/{path}") for path in ("node/b", "node/nobody", "nodes")]
+    steps += [Step("PUT", "/v1/catalog/deregister", {"Node": name}) for name in "abcd"]
+    yield from ((step, side.do(step)) for step in steps)
+
+
+def recorded_exchanges(side: Side) -> Iterator[Exchange]:
+    """Each response depends on all earlier requests, so this is one test with its own agent."""
+    for seed in range(RECORDED_SEEDS):
+        for draw in DRAWS:
+            yield from random_exchanges(side, draw, seed)
+    yield from distance_exchanges(side)
+
+
+def test_responses_match_the_recording(tmp_path: Path) -> None:
+    with running(PROCONSUL, tmp_path / "log") as ours:
+        recordings.assert_matches("http", recorded_exchanges(ours))
+
+
+@recordings.records
+def test_record_consul(tmp_path: Path) -> None:
+    with running([str(CONSUL)], tmp_path / "log") as consul:
+        recordings.save("http", recorded_exchanges(consul))
+    with running([str(CONSUL)], tmp_path / "again") as consul:
+        recordings.assert_matches("http", recorded_exchanges(consul))
+
+
+@needs_consul
+@pytest.mark.parametrize("draw", DRAWS, ids=lambda draw: draw.__name__)
+@pytest.mark.parametrize("seed", range(SEEDS))
+def test_both_answer_alike(both: tuple[Side, Side], draw: Callable[[random.Random], Step], seed: int) -> None:
+    before = []
+    for (step, expected), (_, actual) in zip(
+        *(random_exchanges(side, draw, seed) for side in both), strict=True
+    ):
+        before.append(step)
+        assert actual == expected, before[-5:]
+
+
+@needs_consul
+def test_both_sort_by_distance_alike(both: tuple[Side, Side]) -> None:
+    for expected, actual in zip(*map(distance_exchanges, both), strict=True):
+        assert actual == expected
