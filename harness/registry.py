@@ -11,6 +11,7 @@ Rules
 from __future__ import annotations
 
 import importlib
+import importlib.util
 import inspect
 import os
 import sys
@@ -72,7 +73,9 @@ def find(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:
 
     Raises UnknownName.
     """
-    factory = _class_of(kind, name, table)
+    if name not in table and ":" not in name:
+        raise UnknownName(f"no {kind} {name!r}; there are {', '.join(table)}, or your own as module:Class")
+    factory = load(kind, name, table.get(name), search_here=name not in table)
     lacking = sorted(getattr(factory, "__abstractmethods__", ()))
     if not lacking:
         try:
@@ -91,14 +94,23 @@ def find(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:
     return made
 
 
-def _class_of(kind: str, name: str, table: Mapping[str, str]) -> Callable[[], Any]:
-    """The class of that name."""
-    module_name, colon, class_name = table.get(name, name).partition(":")
-    if not colon:
-        raise UnknownName(f"no {kind} {name!r}; there are {', '.join(table)}, or your own as module:Class")
+def is_implementation(named: object, protocol: type) -> bool:
+    """Return whether `named` is a class with all methods of the protocol. It is not called."""
+    methods = [n for n, member in vars(protocol).items() if inspect.isfunction(member) and n[0] != "_"]
+    return inspect.isclass(named) and all(hasattr(named, method) for method in methods)
+
+
+def load(kind: str, name: str, target: str | None = None, *, search_here: bool) -> Callable[[], Any]:
+    """Import the `module:Class` in `target`, or else in `name`, and return the class. Raises UnknownName.
+
+    If `search_here`, the current directory is added to the import path when the module has to be imported.
+    """
+    module_name, _, class_name = (target or name).partition(":")
     here = os.getcwd()
-    if name not in table and here not in sys.path:
+    if search_here and here not in sys.path and module_name not in sys.modules:
         sys.path.append(here)
+        if not _is_on_path(module_name.partition(".")[0]):
+            sys.path.remove(here)
     try:
         module = importlib.import_module(module_name)
     except ModuleNotFoundError as error:
@@ -115,3 +127,10 @@ def _class_of(kind: str, name: str, table: Mapping[str, str]) -> Callable[[], An
         own = [n for n in classes if vars(module)[n].__module__ == module.__name__]
         raise UnknownName(f"{kind} {name!r}: {module_name} has no {class_name}; it has {', '.join(own)}")
     return made
+
+
+def _is_on_path(top_level_name: str) -> bool:
+    try:
+        return importlib.util.find_spec(top_level_name) is not None
+    except (ImportError, ValueError):
+        return False

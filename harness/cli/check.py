@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import os
 import sys
 import tempfile
 from collections.abc import Callable, Collection
@@ -12,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness import limits
 from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR
+from splitbrain.harness.cli._trust import add_trust
 from splitbrain.harness.history import BrokenHistory, History, arguments, edn, files, formats
 from splitbrain.harness.terminal import printable
 
@@ -59,7 +61,11 @@ def add_check(commands: Any) -> None:
         help="a run's folder or report, a store, or a history",
     )
     arguments.add_arguments(check)
-    check.set_defaults(run=partial(_within_limits, "check", _check))
+    add_trust(
+        check,
+        partial(_within_limits, "check", _check),
+        "import any code that a run names, and follow its symbolic links",
+    )
 
 
 def add_export(commands: Any) -> None:
@@ -73,7 +79,7 @@ def add_export(commands: Any) -> None:
         help="the output file; its extension selects the format",
     )
     arguments.add_arguments(export)
-    export.set_defaults(run=partial(_within_limits, "export", _export))
+    add_trust(export, partial(_within_limits, "export", _export), "follow symbolic links that leave a run")
 
 
 def _within_limits(
@@ -110,10 +116,12 @@ def _check(options: argparse.Namespace) -> int:
     from splitbrain.harness.run.checking import weightiest
     from splitbrain.harness.run.progress import kernels_told
     from splitbrain.harness.store import EXIT_CODES, StoreError
+    from splitbrain.harness.trust import Untrusted
     from splitbrain.nemesis import NemesisError
 
     if options.model is not None or options.initial is not None:
-        sys.path.insert(0, str(Path.cwd()))  # where a custom model is likely to be
+        if _is_custom(options.model or _DEFAULT_MODEL):
+            sys.path.insert(0, str(Path.cwd()))
         try:
             _checker(options)
         except UnknownModel as error:
@@ -142,6 +150,7 @@ def _check(options: argparse.Namespace) -> int:
                 NothingCarried,
                 registry.UnknownName,
                 NemesisError,
+                Untrusted,
                 OSError,
             ) as error:
                 broken = True
@@ -153,6 +162,25 @@ def _check(options: argparse.Namespace) -> int:
             for line in details:
                 _print(f"  {line}")
     return BROKEN_INPUT if broken else EXIT_CODES[weightiest(outcomes)]
+
+
+def _is_custom(model: str) -> bool:
+    """Return whether `--model` names a class, which may be in the current directory."""
+    from splitbrain.checkers.catalogue import NAMES
+    from splitbrain.checkers.linearizability.models import MODELS
+
+    name, colon, _ = model.partition(":")
+    return bool(colon) and name not in (*NAMES, *MODELS, "semaphore")
+
+
+def _check_stored(path: Path) -> None:
+    """Raise StoreError if a run, or the run of a history file, has newer formats or links that leave it."""
+    from splitbrain.harness.store import formats, paths
+
+    directory = path.parent if path.name == "history.jsonl" else path
+    if os.path.lexists(directory / "test.json"):
+        paths.check_entries(directory)
+        formats.check_directory(directory)
 
 
 def _headline(results: Results) -> list[str]:
@@ -226,11 +254,11 @@ def _judge(path: Path, options: argparse.Namespace) -> Results:
     """Check one run, history or report."""
     from splitbrain.harness.report import embedded_run
 
-    if path.suffix.lower() not in (".html", ".htm"):
+    if path.suffix.lower() not in (".html", ".htm") or path.is_dir():
         return _judge_stored(path, options)
     with tempfile.TemporaryDirectory() as directory:
         embedded_run.unpack(path, Path(directory))
-        return _judge_stored(Path(directory), options, stranger=True)
+        return _judge_stored(Path(directory), options, stranger=not options.trust)
 
 
 def _judge_stored(path: Path, options: argparse.Namespace, *, stranger: bool = False) -> Results:
@@ -243,6 +271,7 @@ def _judge_stored(path: Path, options: argparse.Namespace, *, stranger: bool = F
     from splitbrain.harness.execution.recheck import stored_test
     from splitbrain.harness.run.checking import conclude, judge
 
+    _check_stored(path)
     ours = (path / "test.json").exists() and (path / "history.jsonl").exists()
     uses_model = options.model is not None or options.initial is not None or not ours
     functions = _functions(options.model or _DEFAULT_MODEL) if uses_model else ()
@@ -252,7 +281,7 @@ def _judge_stored(path: Path, options: argparse.Namespace, *, stranger: bool = F
     if uses_model:
         default = _default_model(history) if options.initial is None else _DEFAULT_MODEL
         return judge(history, [_checker(options, default, ours=ours)], [])
-    test = stored_test(path, untrusted=stranger)
+    test = stored_test(path, untrusted=stranger, own_code_only=not options.trust)
     checkers, safety_only = checkers_of(test), test.nemesis.safety_only
     try:
         earlier = store.read_results(path)
@@ -268,16 +297,19 @@ def _judge_stored(path: Path, options: argparse.Namespace, *, stranger: bool = F
 
 
 def _export(options: argparse.Namespace) -> int:
+    from splitbrain.harness.store import StoreError
+
     write = formats.WRITERS.get(options.target.suffix)
     if write is None:
         return _usage_error(
             "export", f"{options.target}: the name must end in {' or '.join(formats.WRITERS)}"
         )
     try:
+        _check_stored(options.path)
         history = formats.read_with(options.path, arguments.read_options(options))
     except FileNotFoundError as error:
         return _usage_error("export", f"{error.filename}: there is no such file or folder")
-    except (BrokenHistory, limits.LimitExceeded, MemoryError, OSError) as error:
+    except (BrokenHistory, limits.LimitExceeded, MemoryError, OSError, StoreError) as error:
         _warn(f"{options.path}: broken: {str(error) or 'out of memory'}")
         return BROKEN_INPUT
     if options.target.exists() and options.target.samefile(history.source):

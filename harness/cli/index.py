@@ -11,18 +11,22 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR
+from splitbrain.harness.cli._trust import add_trust
+from splitbrain.harness.terminal import printable
 
 PORT = 8700
+
+_TRUST = "follow symbolic links that leave the store"
 
 
 def add(commands: Any) -> None:
     """Add the three commands to the parser's."""
     index = commands.add_parser("index", help="rebuild the index pages of a store")
-    index.set_defaults(run=_index)
+    add_trust(index, _index, _TRUST)
 
     serve = commands.add_parser("serve", help="show a store in a browser, even during runs")
     serve.add_argument("--port", type=int, default=PORT, help=f"default: {PORT}; 0 is any free one")
-    serve.set_defaults(run=_serve)
+    add_trust(serve, _serve, _TRUST)
     for one in (index, serve):
         one.add_argument("store", nargs="?", type=Path, default=Path("store"), metavar="STORE")
 
@@ -32,16 +36,17 @@ def add(commands: Any) -> None:
         "before", metavar="A", help="a run's folder, a night (2026-03-04), or a version (1.3)"
     )
     compare.add_argument("after", metavar="B", help="another one")
-    compare.set_defaults(run=_compare)
+    add_trust(compare, _compare, _TRUST)
 
 
 def _index(options: argparse.Namespace) -> int:
     from splitbrain.harness import index
-    from splitbrain.harness.store import StoreError
+    from splitbrain.harness.store import StoreError, formats
 
     if not options.store.is_dir():
         return _no_store("index", options.store)
     try:
+        formats.check_store(options.store)
         _say(str(index.update(options.store, again=True)))
     except StoreError as error:
         return _complain(f"splitbrain index: {error}", BROKEN_INPUT)
@@ -50,11 +55,15 @@ def _index(options: argparse.Namespace) -> int:
 
 def _serve(options: argparse.Namespace) -> int:
     from splitbrain.harness.index.serve import HOST, server
+    from splitbrain.harness.store import NewerFormat, formats
 
     if not options.store.is_dir():
         return _no_store("serve", options.store)
     try:
+        formats.check_store(options.store)
         serving = server(options.store, options.port)
+    except NewerFormat as error:
+        return _complain(f"splitbrain serve: {error}", BROKEN_INPUT)
     except (OSError, OverflowError) as error:
         why = str(getattr(error, "strerror", None) or error).rstrip(".")
         return _complain(
@@ -72,9 +81,10 @@ def _serve(options: argparse.Namespace) -> int:
 def _compare(options: argparse.Namespace) -> int:
     from splitbrain.harness.index import nights
     from splitbrain.harness.index.compare import NoSuchSide, lines, side
-    from splitbrain.harness.store import StoreError
+    from splitbrain.harness.store import StoreError, formats
 
     try:
+        formats.check_store(options.store)
         seen = nights.look(options.store)
         sides = [side(seen, name) for name in (options.before, options.after)]
     except NoSuchSide as error:
@@ -91,10 +101,10 @@ def _no_store(command: str, path: Path) -> int:
 
 
 def _say(line: str) -> None:
-    sys.stdout.write(f"{line}\n")
+    sys.stdout.write(f"{printable(line)}\n")
     sys.stdout.flush()
 
 
 def _complain(line: str, code: int) -> int:
-    sys.stderr.write(f"{line}\n")
+    sys.stderr.write(f"{printable(line)}\n")
     return code

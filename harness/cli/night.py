@@ -16,8 +16,10 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.cli._output import USAGE_ERROR
+from splitbrain.harness.cli._trust import add_trust
 from splitbrain.harness.options import Options, WrongOption, add_options, value
 from splitbrain.harness.options.numbers import count
+from splitbrain.harness.terminal import printable
 
 if TYPE_CHECKING:
     from splitbrain.harness.night.scheduler import Conductor
@@ -50,7 +52,7 @@ def add(commands: Any) -> None:
         "--list", action="store_true", help="list the planned runs in order, without running them"
     )
     add_options(night.add_argument, "night")
-    night.set_defaults(run=_night)
+    add_trust(night, _night, "with --resume: use any code, commands and hosts that the night's record names")
 
 
 def _night(options: argparse.Namespace) -> int:
@@ -61,6 +63,7 @@ def _night(options: argparse.Namespace) -> int:
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.store import StoreError
     from splitbrain.harness.store import night as record
+    from splitbrain.harness.trust import Untrusted
     from splitbrain.harness.workers.dask import NoCluster
 
     root = Path(value(options, "store"))
@@ -77,11 +80,13 @@ def _night(options: argparse.Namespace) -> int:
         else:
             keeper = record.create(root, planned(options, options.plan))
         try:
+            if options.resume and not options.trust:
+                _check_trust(keeper)
             conductor = Conductor(keeper, root, machines)
         except BaseException:
             keeper.close()
             raise
-    except (PlanError, StoreError, NoCluster, WrongOption, UnknownName) as error:
+    except (PlanError, StoreError, NoCluster, WrongOption, UnknownName, Untrusted) as error:
         return _complain(f"splitbrain night: {error}", USAGE_ERROR)
     signal.signal(signal.SIGTERM, _terminated)
     try:
@@ -142,6 +147,34 @@ def _resumed(root: Path, options: argparse.Namespace) -> Keeper:
     return keeper
 
 
+def _check_trust(keeper: Keeper) -> None:
+    """Check that the night may be resumed without `--trust`. Raises Untrusted, WrongOption, UnknownName."""
+    import msgspec
+
+    from splitbrain.harness import trust
+    from splitbrain.harness.night import plan
+    from splitbrain.harness.options import TABLE
+    from splitbrain.harness.store.spec import BaseSpec
+
+    file = keeper.folder / "night.json"
+    for entry in keeper.record.entries:
+        options = plan.options_of(entry, keeper.folder)
+        for setting in value(options, "setting"):
+            if "=" not in setting:
+                raise WrongOption(f"{file}: --setting={setting}: must be NAME=VALUE")
+        given = [(row, parsed) for row in TABLE if (parsed := value(options, row.name)) is not None]
+        for row, parsed in given:
+            if row.world is not None:
+                raise trust.Untrusted(
+                    file, f"--{row.name}", str(parsed), "chooses machines or their software"
+                )
+        fields = {row.field: row.to_field(parsed) for row, parsed in given if row.field is not None}
+        # The entry's options can repeat, and so override, its other fields.
+        for workload in {entry.workload, fields["workload"]}:
+            trust.check_run(file, msgspec.convert(fields, BaseSpec), workload, fields["world"])
+        trust.check_nemesis(file, f"{entry.nemesis},{fields['nemesis']}")
+
+
 def _do(conductor: Conductor, keeper: Keeper) -> int:
     from splitbrain.harness.run.checking import weightiest
     from splitbrain.harness.store import EXIT_CODES, StoreError
@@ -191,10 +224,10 @@ def _why(entry: EntryRecord) -> str:
 
 
 def _say(text: str) -> None:
-    sys.stdout.write(text + "\n")
+    sys.stdout.write(printable(text) + "\n")
     sys.stdout.flush()
 
 
 def _complain(text: str, code: int) -> int:
-    sys.stderr.write(text + "\n")
+    sys.stderr.write(printable(text) + "\n")
     return code

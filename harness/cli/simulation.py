@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR
+from splitbrain.harness.cli._trust import add_trust
 from splitbrain.harness.options import SIMULATED_WORLD, WrongOption, add_options, changed, validate, value
 from splitbrain.harness.options.numbers import count
 from splitbrain.harness.terminal import printable
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
 
 INTERRUPTED = 130
 """As a shell says of what SIGINT has ended."""
+
+_TRUST = "run any code and commands that the scenario names"
 
 
 def add(commands: Any) -> None:
@@ -55,7 +58,7 @@ def add(commands: Any) -> None:
     replay.add_argument("scenario", type=Path, metavar="SCENARIO", help="a scenario's JSON file")
     replay.add_argument("--world", help="sim, or a real world such as netns (default: where it was recorded)")
     replay.add_argument("--store", type=Path, default=Path("store"), metavar="DIR")
-    replay.set_defaults(run=_replay)
+    add_trust(replay, _replay, _TRUST)
 
     shrink = commands.add_parser("shrink", help="shrink a failing scenario, and print it as a test")
     shrink.add_argument("scenario", metavar="SCENARIO|SEED", help="a scenario's JSON file, or a seed")
@@ -68,7 +71,8 @@ def add(commands: Any) -> None:
     shrink.add_argument("--out", type=Path, metavar="FILE", help="the file for the shrunk scenario")
     of_seed = shrink.add_argument_group("options of the run, only with a SEED")
     add_options(of_seed.add_argument, "shrink", store=_StoreAndNote)
-    shrink.set_defaults(run=_shrink, splitbrain_world=SIMULATED_WORLD, given=())
+    add_trust(shrink, _shrink, _TRUST)
+    shrink.set_defaults(splitbrain_world=SIMULATED_WORLD, given=())
 
 
 class _StoreAndNote(argparse.Action):
@@ -203,17 +207,20 @@ def _replay(options: argparse.Namespace) -> int:
     from splitbrain.harness.run.recorder import Unwritable
     from splitbrain.harness.simulation import words
     from splitbrain.harness.simulation.replay import replay
-    from splitbrain.harness.simulation.scenario import BrokenScenario, read
+    from splitbrain.harness.simulation.scenario import BrokenScenario, check_trust, read
     from splitbrain.harness.store import EXIT_CODES, StoreError
+    from splitbrain.harness.trust import Untrusted
     from splitbrain.nemesis import NemesisError
 
     try:
         scenario = read(options.scenario)
+        if not options.trust:
+            check_trust(scenario, options.scenario, options.world)
         world = options.world or scenario.world
         scenario.test(world)  # so that what cannot be run is told before anything else
         _say_lines(words.script(scenario))
-        directory, results, notes = replay(scenario, world, options.store)
-    except BrokenScenario as error:
+        directory, results, notes = replay(scenario, world, options.store, trusted=options.trust)
+    except (BrokenScenario, Untrusted) as error:
         return _complain(f"splitbrain replay: {error}", BROKEN_INPUT)
     except (registry.UnknownName, NemesisError, StoreError, Unwritable, OSError) as error:
         return _complain(f"splitbrain replay: {_plainly(error)}", USAGE_ERROR)
@@ -229,12 +236,33 @@ def _replay(options: argparse.Namespace) -> int:
 # --- splitbrain shrink --------------------------------------------------------------------------------------
 
 
+def _needs_trust(scenario: Scenario, path: Path) -> bool:
+    """Return whether another process might refuse the scenario in `path` without `--trust`."""
+    from splitbrain.harness.simulation.scenario import check_trust
+    from splitbrain.harness.trust import Untrusted
+
+    try:
+        check_trust(scenario, path)
+    except Untrusted:
+        return True
+    # This process has imported the adapters already, so the check has not looked at their location.
+    return ":" in scenario.system + scenario.workload and path.resolve().parent == Path.cwd()
+
+
 def _shrink(options: argparse.Namespace) -> int:
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.simulation import words
     from splitbrain.harness.simulation.names import file_stem
-    from splitbrain.harness.simulation.scenario import BrokenScenario, read, simulate, simulate_seed, write
+    from splitbrain.harness.simulation.scenario import (
+        BrokenScenario,
+        check_trust,
+        read,
+        simulate,
+        simulate_seed,
+        write,
+    )
     from splitbrain.harness.simulation.shrink import NotFailing, shrink
+    from splitbrain.harness.trust import Untrusted
     from splitbrain.nemesis import NemesisError
 
     small: Scenario | None = None
@@ -247,10 +275,13 @@ def _shrink(options: argparse.Namespace) -> int:
         sys.stderr.write(f"\r{runs:5} runs: {scenario.size()}".ljust(79))
         sys.stderr.flush()
 
+    def command(name: str) -> str:
+        # The options of a seed are the user's own, so its scenario deserves the same trust.
+        is_trusted = options.trust or (record is not None and _needs_trust(scenario, out))
+        return shlex.join(["splitbrain", name, *(["--trust"] if is_trusted else []), str(out)])
+
     def on_exhausted(runs: int) -> None:
-        sys.stderr.write(
-            f"\nstopped after {runs} runs (--runs); to go on: splitbrain shrink {printable(str(out))}"
-        )
+        sys.stderr.write(f"\nstopped after {runs} runs (--runs); to go on: {printable(command('shrink'))}")
 
     path, record, interrupted = Path(options.scenario), None, False
     try:
@@ -264,7 +295,9 @@ def _shrink(options: argparse.Namespace) -> int:
             raise WrongOption(f"{given[0]}: it applies only to a seed; to change a scenario, edit {path}")
         else:
             scenario = read(path)
-    except BrokenScenario as error:
+            if not options.trust:
+                check_trust(scenario, path)
+    except (BrokenScenario, Untrusted) as error:
         return _complain(f"splitbrain shrink: {error}", BROKEN_INPUT)
     except (WrongOption, UnknownName, NemesisError, ValueError, OSError) as error:
         return _complain(f"splitbrain shrink: {_plainly(error)}", USAGE_ERROR)
@@ -298,7 +331,7 @@ def _shrink(options: argparse.Namespace) -> int:
     else:
         _say_lines(words.script(small))
     _say(kept)
-    _say(f"for its report: {shlex.join(['splitbrain', 'replay', str(out)])}")
+    _say(f"for its report: {command('replay')}")
     if interrupted:
         _say("stopped by Ctrl-C: the scenario may shrink further")
         return INTERRUPTED

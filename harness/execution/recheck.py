@@ -10,20 +10,23 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.harness import assembly, registry, store
+from splitbrain.harness import assembly, registry, store, trust
 from splitbrain.harness.run.checking import weigh
 from splitbrain.harness.store import Results, TestRecord
 from splitbrain.harness.test import Test
 
 
-def stored_test(directory: Path, *, untrusted: bool = False) -> Test:
+def stored_test(directory: Path, *, untrusted: bool = False, own_code_only: bool = False) -> Test:
     """Return the test by which the run in `directory` was judged. It can be judged, but not run.
 
-    If `untrusted`, no code that the record names is imported.
+    If `untrusted`, no code that the record names is imported. If `own_code_only`, only the user's own
+    adapters are (`harness.trust`).
 
-    Raises StoreError, `registry.UnknownName` or `nemesis.NemesisError`.
+    Raises StoreError, `trust.Untrusted`, `registry.UnknownName` or `nemesis.NemesisError`.
     """
     record = store.read_test(directory)
+    if own_code_only and not untrusted:
+        untrusted = not _may_import(directory / "test.json", record)
     if record.judging is None:
         try:
             results = store.read_results(directory)
@@ -31,6 +34,27 @@ def stored_test(directory: Path, *, untrusted: bool = False) -> Test:
             results = None
         record = _migrate(record, results, untrusted)
     return assembly.test_to_judge(record, untrusted=untrusted)
+
+
+def _may_import(file: Path, record: TestRecord) -> bool:
+    """Return whether the code that the record names is both needed and the user's own.
+
+    Raises `trust.Untrusted` or `registry.UnknownName` if the run cannot be judged without other code.
+    """
+    is_self_contained = record.said is not None and ":" not in record.workload
+    if is_self_contained and record.judging is not None:
+        return False
+    try:
+        trust.check_code(file, "workload", record.workload)
+        trust.check_code(file, "system", record.system)
+        if record.judging is None:
+            trust.check_code(file, "world", record.world)
+            trust.check_nemesis(file, record.nemesis)
+    except (trust.Untrusted, registry.UnknownName):
+        if is_self_contained:
+            return False
+        raise
+    return True
 
 
 def _migrate(record: TestRecord, results: Results | None, untrusted: bool) -> TestRecord:

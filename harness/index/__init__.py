@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, TextIO
 
 from splitbrain.harness import store
 from splitbrain.harness.index import digests, nights
-from splitbrain.harness.store import StoreError
+from splitbrain.harness.store import StoreError, formats, paths
 
 if TYPE_CHECKING:
     from splitbrain.harness.index.nights import Store
@@ -93,6 +93,8 @@ def _write(seen: Store, names: Sequence[str]) -> None:
     from splitbrain.harness.index.view import view
 
     folders = [seen.root / nights.FOLDER / name for name in names]
+    for folder in folders:
+        formats.check_directory(paths.check(folder))
     for folder in folders:
         folder.mkdir(parents=True, exist_ok=True)
     seen = seen.with_pages(names)

@@ -23,7 +23,7 @@ from typing import IO, Any
 import msgspec
 
 from splitbrain.harness import store
-from splitbrain.harness.store import Outcome, Results, StoreError, TestRecord, file_locks
+from splitbrain.harness.store import Outcome, Results, StoreError, TestRecord, file_locks, formats, paths
 from splitbrain.harness.store.signatures import symptoms
 
 FILE = "runs.jsonl"
@@ -39,9 +39,11 @@ _SAID_MAX = 400
 class Digest(msgspec.Struct, kw_only=True, omit_defaults=True, gc=False):
     """One run."""
 
-    run: str
+    format: int | None = None
+    """None in lines that were written before they had a version, which have format 1."""
+    run: paths.RunPath
     """Its folder in the store: "register-partition/20261217T213629"."""
-    night: str
+    night: paths.Stamp
     """The folder of the night that it belongs to (`harness.index.nights`)."""
     system: str
     version: str = ""
@@ -86,6 +88,7 @@ every node serves; detection: of the failure that took longest to be noticed.)""
 def digest(run: str, night: str, test: TestRecord, results: Results) -> Digest:
     """What is kept of a run."""
     return Digest(
+        format=formats.DIGEST,
         run=run,
         night=night,
         system=test.system,
@@ -159,9 +162,9 @@ def _figures(results: Results) -> Iterator[tuple[str, float]]:
 class Digests:
     """The open file. Nobody else writes it meanwhile."""
 
-    def __init__(self, file: IO[bytes]) -> None:
+    def __init__(self, path: Path, file: IO[bytes]) -> None:
         self._file = file
-        self.by_run = {one.run: one for one in _decoded(file.read())}
+        self.by_run = {one.run: one for one in _decoded(path, file.read())}
         """Those that were there when it was opened."""
 
     def add(self, new: Iterable[Digest]) -> None:
@@ -181,7 +184,7 @@ class Digests:
 @contextmanager
 def opened(root: Path) -> Iterator[Digests]:
     """The digests of a store, to be added to. Raises StoreError if they cannot be written."""
-    path = root / FILE
+    path = paths.check(root / FILE)
     try:
         file = path.open("a+b")
     except OSError as error:
@@ -191,32 +194,36 @@ def opened(root: Path) -> Iterator[Digests]:
             # Who stands still with the lock is not waited for: lines of two are there one after the other.
             file_locks.take(file, seconds=_LOCK_SECONDS)
             file.seek(0)
-            yield Digests(file)
+            yield Digests(path, file)
     except OSError as error:  # also when it is closed, with what had no room
         raise store.unwritable(path, error) from error
 
 
 def read(root: Path) -> dict[str, Digest]:
     """The digests of a store by run, as they are in the file now. Raises StoreError."""
+    path = paths.check(root / FILE)
     try:
-        return {one.run: one for one in _decoded((root / FILE).read_bytes())}
+        return {one.run: one for one in _decoded(path, path.read_bytes())}
     except FileNotFoundError:
         return {}
     except OSError as error:
-        raise StoreError(f"{root / FILE}: {error.strerror}") from error
+        raise StoreError(f"{path}: {error.strerror}") from error
 
 
 _decoder = msgspec.json.Decoder(Digest)
 
 
-def _decoded(lines: bytes) -> list[Digest]:
+def _decoded(path: Path, lines: bytes) -> list[Digest]:
+    """Return the undamaged lines. Raises NewerFormat."""
     try:
-        return _decoder.decode_lines(lines)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+        found = _decoder.decode_lines(lines)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         found = []
         for line in lines.splitlines():
             try:
                 found.append(_decoder.decode(line))
-            except (msgspec.DecodeError, UnicodeDecodeError):
-                continue  # rule 2
-        return found
+            except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+                formats.check(path, line, formats.DIGEST)  # otherwise it is damaged (rule 2)
+    if (newest := max((one.format or 1 for one in found), default=1)) > formats.DIGEST:
+        raise store.NewerFormat(path, newest, formats.DIGEST)
+    return found

@@ -26,7 +26,7 @@ import msgspec
 from splitbrain.harness import store
 from splitbrain.harness.index import digests
 from splitbrain.harness.index.digests import Digest, Digests
-from splitbrain.harness.store import StoreError, TestRecord, file_locks
+from splitbrain.harness.store import NewerFormat, StoreError, TestRecord, file_locks, paths
 from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import FOLDER as FOLDER
 from splitbrain.harness.store.night import NightRecord
@@ -101,6 +101,7 @@ def look(root: Path, kept: Digests | None = None) -> Store:
 
     Raises StoreError, also if they cannot be written.
     """
+    paths.check(root / FOLDER)
     there = frozenset(_folders(root))
     known = digests.read(root) if kept is None else kept.by_run
     new, unjudged = _read(root, there, known)
@@ -171,6 +172,8 @@ def _read(root: Path, there: frozenset[str], known: dict[str, Digest]) -> tuple[
         except FileNotFoundError as error:
             state, why = _unfinished(folder, str(error.filename))
             unjudged.append(Unjudged(run, state, why, test))
+        except NewerFormat:
+            raise
         except StoreError as error:
             unjudged.append(Unjudged(run, "damaged", str(error), test))
     return new, unjudged
@@ -189,12 +192,12 @@ def _unfinished(folder: Path, missing: str) -> tuple[State, str]:
 def _so_far(history: Path) -> str:
     """How far a run is, from its last event: "12 s, 2,408 events"; "" before the first."""
     try:
-        with history.open("rb") as file:
+        with paths.check(history).open("rb") as file:
             file.seek(max(0, history.stat().st_size - _LINES_SEEN))
             [*_, last, _] = file.read().split(b"\n")  # what follows the last newline is being written
         event = msgspec.json.decode(last)
         return f"{event['time'] / 1e9:.0f} s, {event['index'] + 1:,} events"
-    except (OSError, ValueError, KeyError, TypeError):
+    except (OSError, StoreError, ValueError, KeyError, TypeError):
         return ""
 
 
@@ -208,6 +211,8 @@ def _nights(root: Path, known: Iterable[Digest]) -> Callable[[str], str]:
         if name not in read:
             try:
                 entries = record.read(root / FOLDER / name).entries
+            except NewerFormat:
+                raise
             except (StoreError, FileNotFoundError):
                 entries = []
             read[name] = frozenset(run.folder for entry in entries for run in entry.runs if run.folder)
@@ -238,8 +243,13 @@ def _noon(stamp: str) -> str:
 
 
 def read_record(root: Path, night: Night) -> NightRecord | None:
-    """What was planned for the night, if anything was. (A damaged record is none.)"""
+    """What was planned for the night, if anything was. (A damaged record is none.)
+
+    Raises NewerFormat.
+    """
     try:
         return record.read(root / FOLDER / night.name)
+    except NewerFormat:
+        raise
     except (FileNotFoundError, StoreError):
         return None

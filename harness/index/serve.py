@@ -9,7 +9,7 @@ Rules
 4. It is for this machine alone: it listens on the loopback interface, and answers nobody who came by another
    name, as a page from elsewhere would that had its own name point here.
 5. Only pages and the nodes' logs are served: other files, such as a node's configuration, hold secrets that
-   the pages hide. A symbolic link is followed only within the store.
+   the pages hide. A symbolic link is followed only within the store, unless the store is trusted.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ from splitbrain.harness import report
 from splitbrain.harness.index import nights
 from splitbrain.harness.index.page import REPORT, page
 from splitbrain.harness.index.view import view
-from splitbrain.harness.report.folder import is_inside, load
-from splitbrain.harness.store import StoreError
+from splitbrain.harness.report.folder import load
+from splitbrain.harness.store import StoreError, paths
 
 HOST = "127.0.0.1"
 SHARE = 0.1
@@ -78,7 +78,7 @@ class _Handler(SimpleHTTPRequestHandler):
         elif (file := self._file()) is None:
             self._refuse()
         elif self._is_unfinished_report(file):
-            self._send(report.page(load(file.parent)).encode())
+            self._report(file.parent)
         else:
             super().do_GET()
 
@@ -115,7 +115,7 @@ class _Handler(SimpleHTTPRequestHandler):
         except (OSError, ValueError):  # too long a name, or a null byte
             return None
         is_public = file.name in (REPORT, nights.PAGE) or file.match("nodes/*/log")
-        return file if is_public and is_inside(file, self._pages.root) else None
+        return file if is_public and paths.may_follow(file, self._pages.root) else None
 
     def _from_here(self) -> bool:
         """Rule 4."""
@@ -136,11 +136,17 @@ class _Handler(SimpleHTTPRequestHandler):
             return
         self._send(text, tag)
 
+    def _report(self, directory: Path) -> None:
+        try:
+            self._send(report.page(load(directory)).encode())
+        except StoreError as error:
+            self.send_error(HTTPStatus.INTERNAL_SERVER_ERROR, explain=str(error))
+
     def _is_unfinished_report(self, file: Path) -> bool:
         """Return whether the file is an unwritten report that can be made from files of the store."""
         if file.name != REPORT or file.exists() or not (file.parent / "test.json").is_file():
             return False
-        return all(is_inside(part, self._pages.root) for part in file.parent.iterdir())
+        return all(paths.may_follow(part, self._pages.root) for part in file.parent.iterdir())
 
     def _send(self, text: bytes, tag: str | None = None) -> None:
         self.send_response(HTTPStatus.OK)

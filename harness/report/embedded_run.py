@@ -19,13 +19,15 @@ from pathlib import Path
 
 from splitbrain.harness import limits
 from splitbrain.harness.history import files
-from splitbrain.harness.store import ADAPTER, WORKLOAD, protocol_trace
+from splitbrain.harness.store import ADAPTER, WORKLOAD, StoreError, formats, paths, protocol_trace
 
 FILES = ("test.json", "verdicts.json", ADAPTER, WORKLOAD, "history.jsonl", protocol_trace.FILE)
 
 PACKED_MAX = 16 << 20
 """Bytes: trackers of bugs take files of 25 MB."""
 _ENTRIES_MAX = 1000
+_FORMAT_FILE = "format.json"
+_FORMAT_BYTES_MAX = 1 << 16
 
 
 class NothingCarried(Exception):
@@ -39,19 +41,24 @@ def pack(directory: Path) -> str:
         gzip.GzipFile(fileobj=packed, mode="wb", compresslevel=6, mtime=0) as compressed,
         tarfile.open(fileobj=compressed, mode="w", format=tarfile.PAX_FORMAT) as archive,
     ):
+        _add(archive, _FORMAT_FILE, b'{"format": %d}\n' % formats.EMBEDDED_RUN)
         for name in FILES:
             try:
-                data = (directory / name).read_bytes()
-            except OSError:
+                data = paths.check(directory / name).read_bytes()
+            except (OSError, StoreError):
                 continue  # the page says in its place what is missing
-            entry = tarfile.TarInfo(name)
-            entry.size = len(data)
-            archive.addfile(entry, io.BytesIO(data))
+            _add(archive, name, data)
     return base64.b64encode(packed.getvalue()).decode() if packed.tell() <= PACKED_MAX else ""
 
 
+def _add(archive: tarfile.TarFile, name: str, data: bytes) -> None:
+    entry = tarfile.TarInfo(name)
+    entry.size = len(data)
+    archive.addfile(entry, io.BytesIO(data))
+
+
 def unpack(page: Path, directory: Path) -> None:
-    """Write the page's run into the directory. Raises NothingCarried, LimitExceeded, OSError."""
+    """Write the page's run into the directory. Raises NothingCarried, NewerFormat, LimitExceeded, OSError."""
     found = re.search(rb'<script type="text/plain" id="run">([A-Za-z0-9+/=]*)</script>', files.load(page))
     if found is None:
         raise NothingCarried("this is no report of a run, or one of an older splitbrain")
@@ -67,8 +74,10 @@ def unpack(page: Path, directory: Path) -> None:
                 limits.check_unpacked(size, len(packed), page)  # before any of it reaches the disk
                 if count >= _ENTRIES_MAX:
                     raise NothingCarried("what it carries is damaged: it has more files than a run")
-                data = archive.extractfile(entry) if entry.name in FILES and entry.isfile() else None
-                if data is not None:
+                data = archive.extractfile(entry) if entry.isfile() else None
+                if data is not None and entry.name == _FORMAT_FILE:
+                    formats.check(page, data.read(_FORMAT_BYTES_MAX), formats.EMBEDDED_RUN)
+                elif data is not None and entry.name in FILES:
                     with (directory / entry.name).open("wb") as file:
                         shutil.copyfileobj(data, file)
     except (tarfile.TarError, EOFError, ValueError, RecursionError, gzip.BadGzipFile, zlib.error) as error:

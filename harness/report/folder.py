@@ -1,12 +1,12 @@
 """What a run left in its folder, as far as it is there.
 
 A report is wanted most of a run that went wrong, so nothing here raises for what is missing or damaged: each
-piece is there or None, and `Run.warnings` says what is not and why. Only the folder itself must exist.
+piece is there or None, and `Run.warnings` says what is not and why. Only a missing folder and a file of a
+newer release are errors.
 """
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
@@ -16,7 +16,16 @@ from typing import TypeVar
 import msgspec
 
 from splitbrain.harness.history import BrokenHistory, History
-from splitbrain.harness.store import ADAPTER, WORKLOAD, Results, TestRecord, redaction
+from splitbrain.harness.store import (
+    ADAPTER,
+    WORKLOAD,
+    Results,
+    StoreError,
+    TestRecord,
+    formats,
+    paths,
+    redaction,
+)
 from splitbrain.harness.store import protocol_trace as protocol
 from splitbrain.harness.store.protocol_trace import Step
 
@@ -78,9 +87,10 @@ class Run:
 
 
 def load(directory: Path) -> Run:
-    """Everything of the run that can be read. NotADirectoryError if there is no such folder."""
+    """Everything of the run that can be read. Raises NotADirectoryError or NewerFormat."""
     if not directory.is_dir():
         raise NotADirectoryError(f"{directory}: no such folder of a run")
+    formats.check_directory(directory)
     warnings: list[str] = []
     test = _record(directory / "test.json", TestRecord, "the run's settings are unknown", warnings)
     results = _record(
@@ -93,7 +103,9 @@ def load(directory: Path) -> Run:
     order = {node: place for place, node in enumerate(test.nodes)} if test is not None else {}
     logs = []
     for path in directory.glob("nodes/*/log"):
-        if is_inside(path, directory):
+        if not path.is_file():
+            warnings.append(f"{path.relative_to(directory)} is not shown: it is not a regular file.")
+        elif paths.may_follow(path, directory):
             logs.append((path.parent.name, path))
         else:
             warnings.append(
@@ -113,7 +125,7 @@ def texts(run: Run) -> Sequence[tuple[str, str]]:
     found = []
     for path in [*sources, *configuration]:
         try:
-            if is_inside(path, run.directory) and path.is_file() and path.stat().st_size <= _TEXT_MAX:
+            if paths.may_follow(path, run.directory) and path.is_file() and path.stat().st_size <= _TEXT_MAX:
                 text = path.read_text(encoding="utf-8")
                 shown = text if path in sources else redaction.configuration(text)
                 found.append((path.relative_to(run.directory).as_posix(), shown))
@@ -122,27 +134,22 @@ def texts(run: Run) -> Sequence[tuple[str, str]]:
     return found
 
 
-def is_inside(path: Path, directory: Path) -> bool:
-    """Return whether the path is in the directory, after following all symbolic links."""
-    return Path(os.path.realpath(path)).is_relative_to(os.path.realpath(directory))
-
-
 def _record(path: Path, kind: type[_Record], without: str, warnings: list[str]) -> _Record | None:
     try:
-        return msgspec.json.decode(path.read_bytes(), type=kind)
+        return msgspec.json.decode(paths.check(path).read_bytes(), type=kind)
     except FileNotFoundError:
         warnings.append(f"{path.name} is missing: {without}.")
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
+    except (OSError, StoreError, msgspec.MsgspecError, UnicodeDecodeError) as error:
         warnings.append(f"{path.name} cannot be read ({error}): {without}.")
     return None
 
 
 def _history(path: Path, warnings: list[str]) -> History | None:
     try:
-        history = History.read(path)
+        history = History.read(paths.check(path))
     except FileNotFoundError:
         warnings.append(f"{path.name} is missing: nothing was recorded.")
-    except (BrokenHistory, OSError) as error:
+    except (BrokenHistory, OSError, StoreError) as error:
         warnings.append(f"The history cannot be trusted, so it is not shown: {error}.")
     else:
         warnings.extend(history.warnings)
@@ -153,7 +160,7 @@ def _history(path: Path, warnings: list[str]) -> History | None:
 def _steps(directory: Path, warnings: list[str]) -> Sequence[Step]:
     try:
         return protocol.read(directory)
-    except (OSError, msgspec.MsgspecError) as error:
+    except (OSError, StoreError, msgspec.MsgspecError) as error:
         warnings.append(f"{protocol.FILE} cannot be read ({error}): what the nodes did is not shown.")
         return ()
 

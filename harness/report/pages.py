@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import os
 from collections.abc import Mapping
-from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.report import words
+from splitbrain.harness.store import paths
 
 if TYPE_CHECKING:
     from jinja2 import Environment
@@ -55,14 +54,8 @@ def render(
 
 def write(path: Path, text: str) -> Path:
     """Write a page as a whole: whoever has it open never reloads half of it. Raises OSError."""
-    unfinished = path.with_name(f".{path.name}.{os.getpid()}")
-    try:
-        unfinished.write_text(text, encoding="utf-8")
-        return unfinished.replace(path)
-    except OSError:
-        with suppress(OSError):
-            unfinished.unlink()
-        raise
+    paths.replace(path, text.encode())
+    return path
 
 
 @cache  # a template is compiled once

@@ -20,10 +20,13 @@ from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.sim import Sim
 
 
-def replay(scenario: Scenario, world_name: str, root: Path) -> tuple[Path, Results, list[str]]:
+def replay(
+    scenario: Scenario, world_name: str, root: Path, *, trusted: bool = False
+) -> tuple[Path, Results, list[str]]:
     """Run the scenario, and return the run's directory, its results and notes for the user.
 
     The notes say what this world could not repeat. The last says whether the recorded failure returned.
+    If `trusted`, the run's command to repeat it has `--trust`.
 
     Raises what `Scenario.test` raises (a fault that the world cannot do is a NemesisError), and StoreError.
     """
@@ -38,7 +41,7 @@ def replay(scenario: Scenario, world_name: str, root: Path) -> tuple[Path, Resul
         notes.append("a real world has its own timing: a failure may not come every time")
     directory = store.create(root, scenario.record(world_name).name).resolve()
     with store.at_work(directory):
-        results = _replay(scenario, world_name, test, world, directory)
+        results = _replay(scenario, world_name, test, world, directory, trusted)
     index.refresh(directory.parents[1], sys.stderr)
     return directory, results, [*notes, compare(scenario, results)]
 
@@ -61,13 +64,16 @@ def compare(scenario: Scenario, results: Results) -> str:
     return f"{what} did not return ({recorded}); this run shows {other} ({shown})"
 
 
-def _replay(scenario: Scenario, world_name: str, test: Test, world: World, directory: Path) -> Results:
+def _replay(
+    scenario: Scenario, world_name: str, test: Test, world: World, directory: Path, trusted: bool
+) -> Results:
     """Into this folder."""
     (directory / "scenario.json").write_bytes(encode(scenario))
+    flags = [f"--world={world_name}", *(["--trust"] if trusted else [])]
     record = msgspec.structs.replace(
         scenario.record(world_name),
         started=store.now(),
-        command=["splitbrain", "replay", f"--world={world_name}", str(directory / "scenario.json")],
+        command=["splitbrain", "replay", *flags, str(directory / "scenario.json")],
     )
     store.write_test(directory, described(record, test, world))
     write_sources(directory, test)

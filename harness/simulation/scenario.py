@@ -21,10 +21,10 @@ from typing import Annotated, Any
 
 import msgspec
 
-from splitbrain.harness import limits, registry
+from splitbrain.harness import limits, registry, trust
 from splitbrain.harness.assembly import besides, checkers_here, record_of, test_of
 from splitbrain.harness.faults import values as fault_values
-from splitbrain.harness.faults.kinds import KILL
+from splitbrain.harness.faults.kinds import KILL, MAINTENANCE
 from splitbrain.harness.faults.timeline import kind_name
 from splitbrain.harness.generator import Operation, nanoseconds
 from splitbrain.harness.history import History, json_text
@@ -37,7 +37,7 @@ from splitbrain.harness.run.progress import Phases
 from splitbrain.harness.simulation.names import file_stem
 from splitbrain.harness.simulation.recording import Course, recorded_faults, recorded_lookups
 from splitbrain.harness.simulation.script import Invocation, Scripted
-from splitbrain.harness.store import KEPT, Results, TestRecord
+from splitbrain.harness.store import KEPT, Results, TestRecord, paths
 from splitbrain.harness.store.signatures import symptoms
 from splitbrain.harness.store.spec import BaseSpec, Spec, node_names
 from splitbrain.harness.systems.lookups import Lookup
@@ -275,13 +275,23 @@ def encode(scenario: Scenario) -> bytes:
 
 def write(scenario: Scenario, path: Path) -> None:
     """Replace the file as a whole, or not at all. Raises OSError."""
-    unfinished = path.with_suffix(".part")
-    try:
-        unfinished.write_bytes(encode(scenario))
-        unfinished.replace(path)
-    except OSError:
-        unfinished.unlink(missing_ok=True)
-        raise
+    paths.replace(path, encode(scenario))
+
+
+def check_trust(scenario: Scenario, path: Path, world: str | None = None) -> None:
+    """Check that the scenario in `path` may run without `--trust`, in its own world or in the user's `world`.
+
+    Raises `trust.Untrusted` or `registry.UnknownName`.
+    """
+    trust.check_run(path, scenario, scenario.workload, None if world else scenario.world)
+    operations = getattr(registry.system(scenario.system), "operations", ())
+    for fault in scenario.faults:
+        if fault.f == MAINTENANCE.start and operations:
+            # The adapter gets this text, and may put it into a command.
+            named = fault.value.get("condition") if isinstance(fault.value, dict) else fault.value
+            named = named[-1] if isinstance(named, list) and named else named
+            if named not in tuple(operations):
+                raise trust.Untrusted(path, "maintenance", str(named), "is not an operation of the system")
 
 
 # --- Running ------------------------------------------------------------------------------------------------

@@ -19,18 +19,18 @@ moment can still be checked: `splitbrain check STORE`.
 
 from __future__ import annotations
 
-import errno
 import itertools
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from datetime import datetime
 from pathlib import Path
 from typing import TypeVar
 
 import msgspec
 
-from splitbrain.harness.store import file_locks, redaction
+from splitbrain.harness.store import file_locks, formats, paths, redaction
+from splitbrain.harness.store.errors import NewerFormat, StoreError, unwritable
 from splitbrain.harness.store.records import (
     EXIT_CODES,
     FORMAT,
@@ -55,6 +55,7 @@ __all__ = [
     "WORKLOAD",
     "JudgingRecord",
     "MarkRecord",
+    "NewerFormat",
     "Outcome",
     "ProblemRecord",
     "Results",
@@ -84,14 +85,6 @@ LOCK = "lock"
 """In the folder of a run that goes on."""
 
 _Record = TypeVar("_Record", bound=msgspec.Struct)
-
-
-class StoreError(Exception):
-    """The store cannot be written or read; the message names the path and says what to do."""
-
-
-class _Format(msgspec.Struct):
-    format: int = 1
 
 
 def create(root: Path, name: str) -> Path:
@@ -156,13 +149,7 @@ def write_results(directory: Path, results: Results) -> None:
 
 def read_test(directory: Path) -> TestRecord:
     """Read test.json. Raises StoreError."""
-    path = directory / "test.json"
-    # The version is read first, because a newer format may fail to decode.
-    if (found := read(path, _Format).format) > FORMAT:
-        raise StoreError(
-            f"{path}: format {found} is newer than {FORMAT}, which this splitbrain reads: upgrade it"
-        )
-    return read(path, TestRecord)
+    return read(directory / "test.json", TestRecord)
 
 
 def read_results(directory: Path) -> Results:
@@ -172,29 +159,28 @@ def read_results(directory: Path) -> Results:
 
 def runs(root: Path) -> list[Path]:
     """The folders of all runs in a store, the newest first."""
-    directories = {path.parent for path in root.glob("*/*/test.json") if not path.parent.is_symlink()}
+    found = (path.parent for path in root.glob("*/*/test.json"))
+    directories = [one for one in found if not one.is_symlink() and not one.parent.is_symlink()]
     return sorted(directories, key=lambda directory: directory.name, reverse=True)
 
 
 def write(path: Path, value: msgspec.Struct) -> None:
     """Write it as JSON in place of what the file holds, or not at all. Raises StoreError."""
-    temporary = path.with_name(f".{path.name}.new")
     try:
-        temporary.write_bytes(msgspec.json.format(msgspec.json.encode(value), indent=2) + b"\n")
-        temporary.replace(path)
+        paths.replace(path, msgspec.json.format(msgspec.json.encode(value), indent=2) + b"\n")
     except OSError as error:
-        with suppress(OSError):
-            temporary.unlink()
         raise unwritable(path, error) from error
 
 
 def read(path: Path, kind: type[_Record]) -> _Record:
     """What `write` has written. Raises StoreError; FileNotFoundError if there is no such file."""
     try:
-        return msgspec.json.decode(path.read_bytes(), type=kind)
+        data = paths.check(path).read_bytes()
+        formats.check_file(path, data)
+        return msgspec.json.decode(data, type=kind)
     except FileNotFoundError:
         raise
-    except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
+    except (OSError, msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise StoreError(f"{path}: {error}") from error
 
 
@@ -204,15 +190,6 @@ def _link(path: Path, target: str) -> None:
     temporary.unlink(missing_ok=True)
     temporary.symlink_to(target)
     temporary.replace(path)
-
-
-def unwritable(path: Path, error: OSError) -> StoreError:
-    """What to say of a store that cannot be written."""
-    full = error.errno in (errno.ENOSPC, errno.EDQUOT)
-    return StoreError(
-        f"cannot write the store at {path}: {error.strerror or error}; {'free some space, or ' * full}choose "
-        "another folder with --store=DIR"
-    )
 
 
 def now() -> str:

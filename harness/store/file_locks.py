@@ -37,6 +37,8 @@ def take(file: IO[bytes], *, shared: bool = False, seconds: float = 0.0) -> bool
 
 def held(path: Path) -> bool:
     """Whether some process has the lock on the file now."""
+    if not path.is_file():  # opening a pipe would block
+        return False
     try:
         with path.open("rb") as file:
             return not take(file, shared=True)

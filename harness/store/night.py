@@ -28,7 +28,7 @@ from typing import Literal
 import msgspec
 
 from splitbrain.harness import store
-from splitbrain.harness.store import Outcome, StoreError, file_locks, redaction
+from splitbrain.harness.store import Outcome, StoreError, file_locks, formats, paths, redaction
 from splitbrain.harness.systems.known import Known
 
 FOLDER = "nights"
@@ -55,7 +55,7 @@ _LOCK_SECONDS = 1.0
 class RunRecord(msgspec.Struct, kw_only=True):
     """One run of an entry."""
 
-    folder: str | None = None
+    folder: paths.RunPath | None = None
     """In the store, relative to it; None if its process died before there was one."""
     seed: int | None = None
     outcome: Outcome | None = None
@@ -129,6 +129,7 @@ class PlanRecord(msgspec.Struct, kw_only=True):
 class NightRecord(msgspec.Struct, kw_only=True):
     """night.json."""
 
+    format: int = formats.NIGHT
     started: str
     """Local time with offset, ISO 8601."""
     finished: str | None = None
@@ -183,6 +184,9 @@ class Keeper:
         Raises StoreError if the night goes on elsewhere, or cannot be read or written.
         """
         self.folder = folder
+        for directory in (folder, folder / "output"):
+            paths.check_entries(directory)
+        formats.check_directory(folder)
         try:
             self._file = (folder / "lock").open("wb")
         except OSError as error:

@@ -12,6 +12,8 @@ from typing import Any, Protocol, runtime_checkable
 
 import msgspec
 
+from splitbrain.harness.store import paths
+
 FILE = "protocol.jsonl"
 
 
@@ -74,9 +76,9 @@ def write(directory: Path, steps: Iterable[Mapping[str, Any]], began: float) -> 
 
 
 def read(directory: Path) -> Sequence[Step]:
-    """Nothing, if the run has none. Raises OSError and msgspec.MsgspecError."""
+    """Nothing, if the run has none. Raises OSError, StoreError and msgspec.MsgspecError."""
     try:
-        data = (directory / FILE).read_bytes()
+        data = paths.check(directory / FILE).read_bytes()
     except FileNotFoundError:
         return ()
     return msgspec.json.Decoder(Step).decode_lines(data)

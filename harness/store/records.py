@@ -7,6 +7,7 @@ from typing import Literal
 
 import msgspec
 
+from splitbrain.harness.store import formats
 from splitbrain.harness.store.spec import Spec
 from splitbrain.harness.systems import MembershipBounds, Promise
 from splitbrain.harness.verdict import Verdict
@@ -30,9 +31,7 @@ KEPT: frozenset[Outcome] = frozenset({"valid", "allowed"})
 """Outcomes of runs in which every promise was kept. `allowed`: something was seen that a stronger promise
 would forbid, as stale reads where nobody promised fresh ones."""
 
-FORMAT = 2
-"""The version of test.json. Format 1 has no `format` and no `judging`; `harness.execution.recheck` completes
-it."""
+FORMAT = formats.TEST
 
 
 class MarkRecord(msgspec.Struct, kw_only=True):
@@ -75,6 +74,8 @@ class TestRecord(Spec, frozen=True, kw_only=True):
 
     format: int = 1
     """`FORMAT` once the run has started."""
+    history_format: int = formats.HISTORY
+    trace_format: int = formats.TRACE
     name: str
     """"register-partition"."""
     started: str
@@ -115,6 +116,7 @@ class ProblemRecord(msgspec.Struct, kw_only=True):
 class Results(msgspec.Struct, kw_only=True):
     """verdicts.json: what came out."""
 
+    format: int = formats.VERDICTS
     outcome: Outcome
     summary: str
     """One plain sentence: the weightiest reason for the outcome."""

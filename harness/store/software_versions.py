@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import platform
+import re
 import subprocess
 from functools import cache
 
@@ -22,16 +24,33 @@ def versions() -> dict[str, str]:
 @cache
 def _checkout() -> dict[str, str]:
     """Return the checked-out commit, which serves as the version of the user's own system."""
-    describe = ["git", "describe", "--always", "--tags", "--dirty"]
+    commit = _git("describe", "--always", "--tags")
+    if commit is None:
+        return {}
+    # Comparing the work tree runs the repository's filters, so `describe --dirty` is not safe.
+    settings = _git("config", "--show-scope", "--name-only", "--list") or ""
+    if re.search(r"^(local|worktree)\s+filter\.", settings, re.MULTILINE):
+        return {CHECKOUT: commit}
+    changed = _git("diff", "--name-only", "--no-ext-diff", "--ignore-submodules=dirty", "HEAD", "--")
+    return {CHECKOUT: f"{commit}-dirty" if changed else commit}
+
+
+def _git(*arguments: str) -> str | None:
+    """Return git's output, or None if it fails.
+
+    The repository may have arrived in an archive with a scenario, so its hooks and remotes are turned off.
+    """
     try:
-        described = subprocess.run(
-            describe,
+        done = subprocess.run(
+            ["git", "-c", "core.hooksPath=/dev/null", "-c", "core.fsmonitor=", *arguments],
+            env=os.environ | {"GIT_ALLOW_PROTOCOL": ""},
             capture_output=True,
             text=True,
+            errors="replace",
             timeout=_GIT_SECONDS,
             check=True,
             stdin=subprocess.DEVNULL,
         )
     except (OSError, subprocess.SubprocessError):
-        return {}
-    return {CHECKOUT: described.stdout.strip()}
+        return None
+    return done.stdout.strip()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import subprocess
 import sys
@@ -59,7 +60,7 @@ def test_what_ran_when_a_night_was_killed_has_been_interrupted(tmp_path: Path) -
 def test_a_record_that_cannot_be_written_leaves_the_one_before(tmp_path: Path) -> None:
     keeper = record.create(tmp_path, NIGHT)
     before = (keeper.folder / "night.json").read_bytes()
-    (keeper.folder / ".night.json.new").mkdir()  # as little can be written there as on a full disk
+    (keeper.folder / f".night.json.{os.getpid()}").mkdir()  # makes the write fail, as a full disk does
     keeper.record.finished = "2026-01-02T06:00:00+0000"
     with pytest.raises(StoreError, match="cannot write the store"):
         keeper.save()

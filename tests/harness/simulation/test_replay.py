@@ -33,7 +33,7 @@ def test_replay_compares_its_outcome_with_the_recorded_one(fields, failure, code
         workload="register", nodes=3, servers=3, time_limit=1.3, operations=writes, failure=failure, **fields
     )
     write(scenario, tmp_path / "scenario.json")
-    assert main(["replay", str(tmp_path / "scenario.json"), f"--store={tmp_path}"]) == code
+    assert main(["replay", "--trust", str(tmp_path / "scenario.json"), f"--store={tmp_path}"]) == code
     (said,) = [line for line in capsys.readouterr().out.splitlines() if line.startswith("note: ")]
     assert said.endswith(note)
 

@@ -1,0 +1,29 @@
+"""The errors of a store."""
+
+from __future__ import annotations
+
+import errno
+from pathlib import Path
+
+
+class StoreError(Exception):
+    """The store cannot be written or read; the message names the path and says what to do."""
+
+
+class NewerFormat(StoreError):
+    """A newer release wrote the file. It must be neither interpreted nor changed."""
+
+    def __init__(self, place: object, found: int, known: int) -> None:
+        super().__init__(
+            f"{place}: format {found} is newer than {known}, which this splitbrain reads: upgrade, or use "
+            "the newer version that wrote it"
+        )
+
+
+def unwritable(path: Path, error: OSError) -> StoreError:
+    """Return the error for a store that cannot be written."""
+    full = error.errno in (errno.ENOSPC, errno.EDQUOT)
+    return StoreError(
+        f"cannot write the store at {path}: {error.strerror or error}; {'free some space, or ' * full}choose "
+        "another folder with --store=DIR"
+    )

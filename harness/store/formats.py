@@ -1,0 +1,83 @@
+"""The versions of the stored formats, and the refusal of newer ones. docs/compatibility.md lists them.
+
+A file without a version has version 1. The version is read before the rest, which a newer release may have
+changed in any way. A scenario's version is in `harness.simulation.scenario`.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from splitbrain.harness.store import paths
+from splitbrain.harness.store.errors import NewerFormat, StoreError
+
+TEST = 2
+"""test.json. Format 1 has no `judging`; `harness.execution.recheck` completes it."""
+VERDICTS = 1
+HISTORY = 1
+"""history.jsonl. Each of its lines is an event, so test.json holds its version."""
+TRACE = 1
+"""protocol.jsonl. test.json holds its version too."""
+DIGEST = 1
+"""A line of runs.jsonl. Each line has a version, because the files of several stores can be concatenated."""
+NIGHT = 1
+EMBEDDED_RUN = 1
+"""The archive in report.html. Its first member, format.json, holds the version."""
+
+_BY_FILE = {"test.json": TEST, "verdicts.json": VERDICTS, "night.json": NIGHT}
+
+
+class _Header(msgspec.Struct):
+    format: int = 1
+    history_format: int = 1
+    trace_format: int = 1
+
+
+def check(place: object, data: bytes, known: int) -> None:
+    """Raise NewerFormat if the JSON object has a `format` above `known`. Its reader reports other damage."""
+    if (found := _header(data).format) > known:
+        raise NewerFormat(place, found, known)
+
+
+def check_file(path: Path, data: bytes) -> None:
+    """Raise NewerFormat if a record, or a file whose version it holds, is of a newer release."""
+    if path.name not in _BY_FILE:
+        return
+    header = _header(data)
+    for file, found, known in (
+        (path, header.format, _BY_FILE[path.name]),
+        (path.with_name("history.jsonl"), header.history_format, HISTORY),
+        (path.with_name("protocol.jsonl"), header.trace_format, TRACE),
+    ):
+        if found > known:
+            raise NewerFormat(file, found, known)
+
+
+def check_directory(directory: Path) -> None:
+    """Raise NewerFormat if a run or a night has a file of a newer release."""
+    for name in _BY_FILE:
+        check_file(directory / name, _content(directory / name))
+
+
+def check_store(root: Path) -> None:
+    """Raise NewerFormat if any run, night or line of runs.jsonl is of a newer release."""
+    for line in _content(root / "runs.jsonl").splitlines():
+        check(root / "runs.jsonl", line, DIGEST)
+    for directory in sorted(root.glob("*/*/")):
+        if not directory.is_symlink() and not directory.parent.is_symlink():
+            check_directory(directory)
+
+
+def _content(path: Path) -> bytes:
+    with suppress(OSError, StoreError):
+        return paths.check(path).read_bytes()
+    return b""
+
+
+def _header(data: bytes) -> _Header:
+    with suppress(msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        return msgspec.json.decode(data, type=_Header)
+    return _Header()

@@ -1,0 +1,79 @@
+"""Keeps the names and symbolic links of a store from reaching the user's other files."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+
+from splitbrain.harness.store.errors import StoreError
+
+_COMPONENT = r"(?!\.\.?(?:/|\Z))[^/\x00]{1,255}"
+
+RunPath = Annotated[str, msgspec.Meta(pattern=rf"\A{_COMPONENT}(?:/{_COMPONENT})?\Z")]
+"""A run's directory, relative to its store: "register-partition/20261217T213629"."""
+Stamp = Annotated[str, msgspec.Meta(pattern=r"\A[0-9]{8}T[0-9]{6}(?:-[0-9]{1,9})?\Z")]
+"""The name of a run's or a night's directory."""
+
+_is_trusted = False
+
+
+@contextmanager
+def trusting(is_trusted: bool) -> Iterator[None]:
+    """Follow all symbolic links within a block, in all threads, if `is_trusted`."""
+    global _is_trusted
+    before, _is_trusted = _is_trusted, is_trusted
+    try:
+        yield
+    finally:
+        _is_trusted = before
+
+
+def is_inside(path: Path, directory: Path) -> bool:
+    """Return whether the path is in the directory, after following all symbolic links."""
+    return Path(os.path.realpath(path)).is_relative_to(os.path.realpath(directory))
+
+
+def may_follow(path: Path, directory: Path) -> bool:
+    """Return whether the path stays in the directory, or the user trusts its links."""
+    return _is_trusted or is_inside(path, directory)
+
+
+def check(path: Path) -> Path:
+    """Return the path, which need not exist.
+
+    Raises StoreError if it is a link that leaves its directory, or a pipe or a device, which could block.
+    """
+    if os.path.islink(path) and not may_follow(path, path.parent):
+        raise StoreError(
+            f"{path}: it is a link that leaves its directory; if you trust this store, add --trust"
+        )
+    if os.path.exists(path) and not (os.path.isfile(path) or os.path.isdir(path)):
+        raise StoreError(f"{path}: it is not a regular file")
+    return path
+
+
+def check_entries(directory: Path) -> None:
+    """Apply `check` to each entry of a directory, which need not exist. Raises StoreError."""
+    try:
+        entries = sorted(directory.iterdir())
+    except OSError:
+        return
+    for entry in entries:
+        check(entry)
+
+
+def replace(path: Path, data: bytes) -> None:
+    """Replace a file atomically, without writing through a symbolic link. Raises OSError."""
+    temporary = path.with_name(f".{path.name[:200]}.{os.getpid()}")
+    temporary.unlink(missing_ok=True)
+    try:
+        temporary.write_bytes(data)
+        temporary.replace(path)
+    except OSError:
+        temporary.unlink(missing_ok=True)
+        raise

@@ -1,0 +1,103 @@
+"""Decides what a stored run, a scenario or a night's record may do without `--trust` (docs/security.md).
+
+Rules
+-----
+1. A `module:Class` is imported only if it is one of the user's own adapters (`modules`).
+2. The file names no command, image, container or host.
+3. Its settings are plain values that name no command, file or address (`settings`).
+
+The commands call these checks before they build a test from the file. The Python API does not, because its
+caller is already code.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import TYPE_CHECKING, Protocol
+
+from splitbrain.harness import registry
+from splitbrain.harness.faults.kinds import KINDS
+from splitbrain.harness.systems import System, is_setting
+from splitbrain.harness.test import Workload
+from splitbrain.harness.trust import modules, settings
+from splitbrain.harness.worlds import World
+
+if TYPE_CHECKING:
+    from splitbrain.harness.store.spec import BaseSpec
+
+NAME_MAX = 255
+"""Characters in a name that a file gives to a class or a bug."""
+
+_SHOWN_MAX = 80
+_PROTOCOLS: dict[str, type] = {"system": System, "workload": Workload, "world": World}
+
+
+class _Nemesis(Protocol):
+    """The methods of `nemesis.custom.Nemesis`, which the harness may not import."""
+
+    def start(self) -> object: ...
+
+    def stop(self) -> object: ...
+
+
+class Untrusted(Exception):
+    """A file asks for something that needs `--trust`."""
+
+    def __init__(self, file: Path, field: str, value: str, reason: str) -> None:
+        shown = value if len(value) <= _SHOWN_MAX else f"{value[:_SHOWN_MAX]}..."
+        super().__init__(f"{file}: {field} {shown!r} {reason}; if you trust this file, add --trust")
+
+
+def check_code(file: Path, kind: str, name: str) -> None:
+    """Check the name of a system, workload or world, and import its module if it is allowed.
+
+    Raises Untrusted or `registry.UnknownName`.
+    """
+    _check_class(file, kind, name, _PROTOCOLS[kind])
+
+
+def check_nemesis(file: Path, names: str) -> None:
+    """Check comma-separated names of nemeses, as `check_code` does."""
+    for name in map(str.strip, names.split(",")):
+        if name.partition(":")[0] not in KINDS:
+            _check_class(file, "nemesis", name, _Nemesis)
+
+
+def check_run(file: Path, spec: BaseSpec, workload: str, world: str | None) -> None:
+    """Check everything but the nemesis of a run that is to be started. `world` is None if the user chose it.
+
+    Raises Untrusted or `registry.UnknownName`.
+    """
+    if spec.agent:
+        raise Untrusted(file, "agent", " ".join(spec.agent), "is a command")
+    for target in spec.upgrade_to:
+        if not is_setting(target):
+            raise Untrusted(file, "upgrade target", target, "is a command")
+    if spec.bug and not re.fullmatch(rf"\w[\w.-]{{0,{NAME_MAX - 1}}}", spec.bug):
+        raise Untrusted(file, "bug", spec.bug, "is not a plain name")
+    if world == "ssh":
+        raise Untrusted(file, "world", world, "runs commands on other machines")
+    for kind, name in (("system", spec.system), ("workload", workload), ("world", world or "")):
+        check_code(file, kind, name)
+    system = registry.system(spec.system)
+    for name, value in [*spec.extra.items(), *(target.split("=", 1) for target in spec.upgrade_to)]:
+        if not settings.is_harmless(system, name, value):
+            # The value may be a secret, so it is not shown.
+            raise Untrusted(file, "setting", name, "could name a command, a file or an address")
+
+
+def _check_class(file: Path, kind: str, name: str, protocol: type) -> None:
+    module, colon, _ = name.partition(":")
+    if len(name) > NAME_MAX:
+        raise Untrusted(file, kind, name, f"is longer than {NAME_MAX} characters")
+    if not colon:
+        return
+    found = modules.find(module)
+    if found is None:
+        return  # the registry will report it, and has nothing to import
+    if (reason := modules.refusal(found, file)) is not None:
+        raise Untrusted(file, kind, name, reason)
+    named = registry.load(kind, name, search_here=found.needs_current_directory)
+    if not registry.is_implementation(named, protocol):
+        raise Untrusted(file, kind, name, f"is not a class with the methods of a {kind}")

@@ -1,0 +1,49 @@
+"""Recognises the settings that cannot make a system run a command, open a file or contact a host."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from random import Random
+
+import msgspec
+
+from splitbrain.harness.systems import System
+
+_NAME = re.compile(r"[A-Za-z][\w.-]{0,99}", re.ASCII)
+_WORD = re.compile(r"\w[\w-]{0,99}", re.ASCII)
+_QUANTITY = re.compile(r"true|false|-?\d{1,20}(\.\d{1,20})?([nuµm]?s|m|h|[KMG]i?B)?", re.ASCII)
+_RISKY = re.compile(r"script|exec|command|handler|plugin|join|addr|host|url|file|dir|path", re.IGNORECASE)
+"""Names whose settings do harm even as a boolean or a number: `enable_script_checks`, a numeric address."""
+
+_SEEDS = 200
+"""How many seeds' knobs are compared with a setting."""
+
+
+def is_harmless(system: System, name: str, value: str) -> bool:
+    """Return whether a file may give the system this setting without being trusted.
+
+    A setting that the adapter declares may be a word or a quantity. If the adapter passes on any name, as
+    etcd's does, the setting must be a quantity or a JSON object of quantities. The adapter's own knobs are
+    always allowed.
+    """
+    if system.settings is None:
+        is_plain = all(
+            _NAME.fullmatch(key) and not _RISKY.search(key) and _QUANTITY.fullmatch(text)
+            for key, text in _flatten(name, value)
+        )
+    else:
+        is_plain = name in system.settings and bool(_WORD.fullmatch(value) or _QUANTITY.fullmatch(value))
+    return is_plain or any(system.knobs(Random(seed)).get(name) == value for seed in range(_SEEDS))
+
+
+def _flatten(name: str, value: str) -> Iterator[tuple[str, str]]:
+    """Yield the setting, or each member if its value is a flat JSON object."""
+    try:
+        members = msgspec.json.decode(value, type=dict[str, str | int | float | bool])
+    except (msgspec.MsgspecError, UnicodeError):
+        members = {}
+    if not members:
+        yield name, value
+    for key, member in members.items():
+        yield f"{name}.{key}", member if isinstance(member, str) else msgspec.json.encode(member).decode()
