@@ -52,7 +52,9 @@ def _bridge_promises(cls: Any) -> None:
     """Define whichever of `promise` and `promises` the class lacks in terms of the other."""
 
     def promise(self: System, workload: str, options: Options) -> str | None:
-        warnings.warn("System.promise is deprecated: use System.promises", DeprecationWarning, stacklevel=2)
+        warnings.warn(
+            "System.promise is deprecated: use splitbrain.System.promises", DeprecationWarning, stacklevel=2
+        )
         found = cls.promises(self, options).get(workload)
         return None if found is None else _Sentence(found)
 
@@ -64,7 +66,9 @@ def _bridge_promises(cls: Any) -> None:
         cls.promise = promise
     elif defined == {"promise"}:
         warnings.warn(
-            f"{cls.__name__}.promise is deprecated: define System.promises", DeprecationWarning, stacklevel=5
+            f"{cls.__name__}.promise is deprecated: define splitbrain.System.promises",
+            DeprecationWarning,
+            stacklevel=5,
         )
         cls.promises = promises
         if cls.settings == ():
@@ -115,5 +119,7 @@ def _users_workloads() -> list[str]:
 
 
 def _directory(self: Cluster, node: str) -> Path:
-    warnings.warn("Cluster.directory is deprecated: use Cluster.home", DeprecationWarning, stacklevel=2)
+    warnings.warn(
+        "Cluster.directory is deprecated: use splitbrain.Cluster.home", DeprecationWarning, stacklevel=2
+    )
     return Path(self.home(node))

@@ -36,13 +36,18 @@ class _Finder:
         top, _, below = name.partition(".")
         if top in TOP_LEVEL:
             is_ours = _is_our_submodule(name) if below else path is None and self._is_unclaimed(name)
-            return _alias(name, name) if is_ours else None
-        if top != "splitbrain" or (below not in MOVED and name not in _WITH_MOVED_NAMES):
+            return _alias(name, _PREFIX + name) if is_ours else None
+        if top != "splitbrain":
+            return None
+        parent, _, child = name.rpartition(".")
+        if (package := getattr(sys.modules.get(parent), "__name__", parent)) != parent:
+            return _alias(name, f"{package}.{child}")  # the whole package has moved
+        if below not in MOVED and name not in _WITH_MOVED_NAMES:
             return None
         spec = self._ask_others(name, path)
         # A directory that holds only the bytecode of an earlier checkout has no origin.
         if spec is None or spec.origin is None:
-            return _alias(name, below) if below in MOVED else None
+            return _alias(name, _PREFIX + MOVED[below]) if below in MOVED else None
         if name in _WITH_MOVED_NAMES:
             spec.loader = _ForwardingLoader(spec.loader)  # type: ignore[assignment]
         return spec
@@ -88,15 +93,12 @@ def _is_our_submodule(name: str) -> bool:
 
 
 def _alias(old: str, path: str) -> ModuleSpec | None:
-    """Return the spec that serves `old` by the module which has `path` below `splitbrain`, or once had it."""
+    """Return the spec that serves `old` by the module at `path`, which may itself have moved."""
     from importlib.util import find_spec
 
-    if old == path:
-        new = find_spec(_PREFIX + path)
-        if new is not None and isinstance(new.loader, _AliasLoader):
-            new = new.loader.new
-    else:
-        new = find_spec(_PREFIX + MOVED[path])
+    new = find_spec(path)
+    if new is not None and isinstance(new.loader, _AliasLoader):
+        new = new.loader.new
     if new is None:
         return None
     # `python -m`, `pytest --pyargs` and the simulator read these without importing the module.
@@ -121,8 +123,8 @@ class _AliasLoader:
             vars(loaded).setdefault("__getattr__", forward_names(new))
         if old.partition(".")[0] == "harness":
             import_module(f"{__package__}.adapters").restore_members()
-        # The stand-ins in this package name their own replacements.
-        advice = loaded.ADVICE if new.startswith(f"{__package__}.") else f"has moved to {new}"
+        # A stand-in in this package names what replaces it.
+        advice = vars(loaded).get("ADVICE", f"has moved to {new}")
         warnings.warn(f"{old} {advice}", DeprecationWarning, stacklevel=2)
         sys.modules[old] = loaded
 

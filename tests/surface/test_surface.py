@@ -28,7 +28,9 @@ def test_public_names_keep_their_signatures():
 
 
 def test_commands_keep_their_options_and_the_agent_its_routes():
-    assert surface.broken_interfaces((RELEASE / "interfaces.txt").read_text(), surface.interfaces()) == []
+    found = surface.interfaces()
+    for release in (RELEASE.with_name("ba1630d"), RELEASE):
+        assert surface.broken_interfaces((release / "interfaces.txt").read_text(), found) == []
 
 
 def exit_code(main, *words):

@@ -1,0 +1,48 @@
+"""Old top-level names change the process that imports them, so these tests run programs in subprocesses."""
+
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from splitbrain import ROOT
+
+
+@pytest.fixture
+def programs(tmp_path):
+    """A directory with the programs of ba1630d.txt, and the counter that they test."""
+    parts = re.split(r"^-- (\S+) --\n", Path(__file__).with_name("ba1630d.txt").read_text(), flags=re.M)
+    for name, text in zip(parts[1::2], parts[2::2], strict=True):
+        (tmp_path / name).write_text(text)
+    for name in ("counter.py", "counter_mended.py"):
+        shutil.copy(ROOT / "docs/examples/counter" / name, tmp_path)
+    return tmp_path
+
+
+@pytest.fixture
+def run(tmp_path):
+    """Runs a command line of the installed project, checks its exit code, and returns its output."""
+
+    def run(command, *words, code=0, cwd=tmp_path, scripts=Path(sys.executable).parent, **environment):
+        program, *arguments = shlex.split(command)
+        inherited = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
+        done = subprocess.run(
+            [scripts / program, *arguments, *words],
+            cwd=cwd,
+            env=inherited | {"COLUMNS": "200"} | environment,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=900,
+            check=False,
+        )
+        assert done.returncode == code, done.stdout
+        return done.stdout
+
+    return run

@@ -1,0 +1,121 @@
+"""Every module path of d0c180e imports, and the project itself uses none that has moved.
+
+d0c180e.txt lists that release's modules, each with the public names that it defined. Do not edit it: add the
+module or name to splitbrain/_compat/moved.py.
+"""
+
+import ast
+import re
+import warnings
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+
+from splitbrain import ROOT
+from splitbrain._compat.moved import MOVED, MOVED_NAMES, TOP_LEVEL
+
+pytestmark = pytest.mark.filterwarnings(r"ignore:splitbrain\.:DeprecationWarning")
+
+UNRELATED = {"harness.systems.galera.KEPT"}
+"""Removed names that newer code happens to use for something else."""
+
+
+def released():
+    lines = Path(__file__).with_name("d0c180e.txt").read_text().replace("\n    ", " ").splitlines()
+    return {module: names.split() for module, _, names in (line.partition(":") for line in lines)}
+
+
+def sources():
+    """Return the file of each present module."""
+    files = (file for top in TOP_LEVEL for file in (ROOT / top).rglob("*.py"))
+    return {
+        ".".join(file.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__"): file
+        for file in files
+    }
+
+
+def test_every_module_imports_and_has_the_names_that_still_exist():
+    old, missing, owners = released(), [], set()
+    for path, names in old.items():
+        module = import_module(f"splitbrain.{path}")
+        missing += [(path, name) for name in names if not hasattr(module, name)]
+        owners |= {(one, name) for name in names for one in (path, MOVED.get(path))}
+    texts = {path: file.read_text() for path, file in sources().items()}
+    lost = [
+        f"{path}.{name} is in {place}"
+        for path, name in missing
+        if f"{path}.{name}" not in UNRELATED
+        for place, text in texts.items()
+        if (place, name) not in owners and name in text
+        if re.search(rf"^(?:(?:class|def|async def) {name}\b|{name}(?::| =))", text, re.M)
+    ]
+    assert not lost, "add these to MOVED_NAMES, or to UNRELATED:\n" + "\n".join(lost)
+
+
+def test_every_moved_module_is_an_alias_of_its_new_path():
+    present = sources()
+    for old, new in MOVED.items():
+        module = import_module(f"splitbrain.{new}")
+        assert new in present or new.startswith("_compat.")
+        assert old in present or import_module(f"splitbrain.{old}") is module
+
+
+def test_a_moved_package_takes_its_modules_along():
+    old = import_module("splitbrain.checkers.monitors.stack")
+    assert old is import_module("splitbrain.checkers.linearizability.monitors.stack")
+
+
+def test_every_moved_name_warns_with_its_new_place():
+    for old, new in MOVED_NAMES.items():
+        (old_module, _, old_name), (new_module, _, new_name) = old.rpartition("."), new.rpartition(".")
+        module = import_module(f"splitbrain.{old_module}")
+        with warnings.catch_warnings(record=True, action="always") as caught:
+            value = getattr(module, old_name)
+        assert [str(one.message) for one in caught] == [f"splitbrain.{old} has moved to splitbrain.{new}"]
+        assert (caught[0].category, caught[0].filename) == (DeprecationWarning, __file__)
+        assert value is vars(import_module(f"splitbrain.{new_module}"))[new_name]
+
+
+def old_paths_in(text, present):
+    """Return the moved modules and names that the text imports, runs with -m, or names as module:Class."""
+    paths = re.findall(r"""(?:\bimport |\bfrom |-m[", ]+|"(?=[\w.]+:))splitbrain\.([\w.]*\w)""", text)
+    for statement in re.findall(r"^ *(from splitbrain\.[\w.]+ import (?:\([^()#]*\)|[\w, ]+$))", text, re.M):
+        node = ast.parse(statement).body[0]
+        paths += [f"{node.module.removeprefix('splitbrain.')}.{alias.name}" for alias in node.names]
+    found = set()
+    for parts in (path.split(".") for path in paths):
+        for length in range(2, len(parts) + 1):
+            path, parent = ".".join(parts[:length]), ".".join(parts[: length - 1])
+            # A package that took a module's path has only submodules: its other names are forwarded.
+            if path not in present and (path in MOVED or path in MOVED_NAMES or parent in MOVED):
+                found.add(path)
+                break
+    return found
+
+
+def test_the_project_uses_no_old_path():
+    present = sources()
+    files = [
+        file
+        for top in (*TOP_LEVEL, "benchmarks", "docs", "tests")
+        for file in (ROOT / top).rglob("*")
+        if file.suffix in (".py", ".md") and not {"compat", "surface", "compatibility.md"} & {*file.parts}
+    ]
+    used = [f"{file}: {path}" for file in files for path in old_paths_in(file.read_text(), present)]
+    assert not used, "\n".join(used)
+
+
+@pytest.mark.parametrize(
+    ("text", "paths"),
+    [
+        ("from splitbrain.impl import (\n    config,\n    hcl,\n)", {"impl.hcl"}),
+        ("from splitbrain.harness.run import loop, run_in", {"harness.run.run_in"}),
+        ("from splitbrain.harness.systems import System, Watching", {"harness.systems.Watching"}),
+        ('["-m", "splitbrain.harness.worlds.netns_init"]', {"harness.worlds.netns_init"}),
+        ('"splitbrain.nemesis.own:Own"', {"nemesis.own"}),
+        ("from splitbrain.harness.run.loop import run_in", set()),
+    ],
+)
+def test_old_paths_are_recognised(text, paths):
+    assert old_paths_in(text, sources()) == paths
