@@ -16,18 +16,20 @@ from __future__ import annotations
 import os
 import zlib
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
 from splitbrain.harness import assembly
+from splitbrain.harness.limits import InvalidSetting
 from splitbrain.harness.options import (
     REAL_WORLD,
     TABLE,
     WrongOption,
     add_options,
+    adjusted_limits,
     rerun,
     resolve,
     validate,
@@ -61,9 +63,12 @@ def pytest_configure(config: pytest.Config) -> None:
     if not hasattr(config.option, rerun.TYPED):
         arguments = list(map(str, config.invocation_params.args))
         setattr(config.option, rerun.TYPED, rerun.typed(arguments, load_plugin=bool(unparsed)))
+    cleanup = ExitStack()
+    config.add_cleanup(cleanup.close)
     try:
+        cleanup.enter_context(adjusted_limits(config.option))
         validate.check_night(config.option)
-    except WrongOption as error:
+    except (InvalidSetting, WrongOption) as error:
         raise pytest.UsageError(str(error)) from error
     if value(config.option, "seed") is None:
         same = worker["testrunuid"].encode() if worker else os.urandom(4)

@@ -38,6 +38,7 @@ from splitbrain.harness.cli._output import BROKEN_INPUT as BROKEN_INPUT
 from splitbrain.harness.cli._output import OWN_BUG as OWN_BUG
 from splitbrain.harness.cli._output import USAGE_ERROR as USAGE_ERROR
 from splitbrain.harness.cli._output import complain, say
+from splitbrain.harness.limits import InvalidSetting
 from splitbrain.harness.terminal import printable
 
 
@@ -46,9 +47,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
     words = list(sys.argv[1:] if arguments is None else arguments)
     if words[:1] == ["test"] and not {"-h", "--help"} & set(words):
         return _test(words[1:])
+    from splitbrain.harness.options import adjusted_limits
+
     options = _parser().parse_args(words)
     try:
-        code: int = options.run(options)
+        with adjusted_limits(options):
+            code: int = options.run(options)
+    except InvalidSetting as error:
+        complain(printable(f"splitbrain {words[0]}: {error}"))
+        return USAGE_ERROR
     except KeyboardInterrupt:
         return 128 + signal.SIGINT
     except Exception:

@@ -17,7 +17,15 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR
 from splitbrain.harness.cli._trust import add_trust
-from splitbrain.harness.options import SIMULATED_WORLD, WrongOption, add_options, changed, validate, value
+from splitbrain.harness.options import (
+    SIMULATED_WORLD,
+    WrongOption,
+    add_limit_option,
+    add_options,
+    changed,
+    validate,
+    value,
+)
 from splitbrain.harness.options.numbers import count
 from splitbrain.harness.terminal import printable
 
@@ -58,6 +66,7 @@ def add(commands: Any) -> None:
     replay.add_argument("scenario", type=Path, metavar="SCENARIO", help="a scenario's JSON file")
     replay.add_argument("--world", help="sim, or a real world such as netns (default: where it was recorded)")
     replay.add_argument("--store", type=Path, default=Path("store"), metavar="DIR")
+    add_limit_option(replay.add_argument)
     add_trust(replay, _replay, _TRUST)
 
     shrink = commands.add_parser("shrink", help="shrink a failing scenario, and print it as a test")

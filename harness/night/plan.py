@@ -49,7 +49,6 @@ from splitbrain.harness.options import (
     validate,
     value,
 )
-from splitbrain.harness.options import limits as run_limits
 from splitbrain.harness.options.text_files import NotText, read_text
 from splitbrain.harness.registry import UnknownName
 from splitbrain.harness.store.night import EntryRecord, PlanRecord
@@ -110,7 +109,7 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
     """
     name = "the built-in plan" if path is None else str(path)
     try:
-        text = BUILT_IN if path is None else read_text(path, run_limits.PLAN_SIZE)
+        text = BUILT_IN if path is None else read_text(path, limits.PLAN_SIZE)
         content = _parse(text, name)
     except OSError as error:
         raise PlanError(f"{name}: {error.strerror}") from error
@@ -186,7 +185,7 @@ def _check_combinations(runs: list[dict[str, Any]]) -> None:
     for number, table in enumerate(runs, 1):
         lists = (item for key, item in table.items() if isinstance(item, list) and key != "setting")
         total += math.prod(map(len, lists))
-        run_limits.PLAN_COMBINATIONS.check(total, f"[[runs]] number {number}")
+        limits.PLAN_COMBINATIONS.check(total, f"[[runs]] number {number}")
 
 
 def duration(text: object) -> float:

@@ -13,10 +13,12 @@ from __future__ import annotations
 import argparse
 import shlex
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from typing import Any, Literal, NoReturn, TypeAlias
 
 from splitbrain.harness.faults.kinds import KINDS
+from splitbrain.harness.limits import OPTION_HELP, adjusted
 from splitbrain.harness.options.numbers import command, count, positive
 
 Command = Literal["test", "night", "plan", "sweep", "shrink"]
@@ -36,6 +38,7 @@ IN_MEMORY = "memory"
 _EVERYWHERE: tuple[Command, ...] = ("test", "night", "plan", "sweep", "shrink")
 _IN_ANY_WORLD: tuple[Command, ...] = ("test", "night", "plan")
 """The commands that are not tied to the simulator."""
+_LIMIT = "splitbrain_limit"
 
 
 class WrongOption(Exception):
@@ -342,6 +345,18 @@ def add_options(
         elif option.kind != "flag":
             settings |= {"type": option.parse, "metavar": option.metavar or option.name.upper()}
         add(f"--{option.name}", **settings)
+    add_limit_option(add)
+
+
+def add_limit_option(add: Callable[..., Any]) -> None:
+    """Declare `--limit`. It is not in the table, because it holds for the process and describes no run."""
+    add("--limit", dest=_LIMIT, action="append", default=[], metavar="NAME=VALUE", help=OPTION_HELP)
+
+
+def adjusted_limits(options: Options) -> AbstractContextManager[None]:
+    """Apply `--limit` within a block. Entering it raises InvalidSetting."""
+    settings = getattr(options, _LIMIT, None)
+    return adjusted(settings) if settings else nullcontext()
 
 
 class _RaisingParser(argparse.ArgumentParser):

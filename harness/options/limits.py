@@ -1,13 +1,26 @@
-"""Limits on the options, plans and scenarios that describe runs. docs/limits.md lists them."""
+"""Checks the size of a run, which options or a scenario describe, before anything is allocated for it."""
 
 from __future__ import annotations
 
-from splitbrain.harness.limits import Limit
+import math
 
-NODES = Limit("nodes", "the number of nodes", 1000, "nodes")
-CLIENTS = Limit("clients", "the number of clients", 10_000, "clients")
-PLAN_SIZE = Limit("plan", "the plan", 1 << 20, "bytes")
-PLAN_COMBINATIONS = Limit("combinations", "the product of the lists", 10_000, "combinations in a plan")
-SCENARIO_SIZE = Limit("scenario", "the scenario", 256 << 20, "bytes")
-SCENARIO_TIME = Limit("time", "the time", 1_000_000_000, "seconds")
-"""The sum of several such times still fits into 64 bits as nanoseconds."""
+from splitbrain.harness import limits
+from splitbrain.harness.options import SIMULATED_WORLD
+
+
+def check_nodes(nodes: int, world: str, place: str) -> None:
+    """Raise LimitExceeded for too many nodes. The simulator's time and memory grow with their square."""
+    limits.NODES.check(nodes, place)
+    if world == SIMULATED_WORLD:
+        limits.SIMULATED_NODES.check(nodes, place)
+
+
+def check_schedule(seconds: float, interval: float | None, place: str) -> None:
+    """Raise LimitExceeded for too long a schedule of faults.
+
+    A nemesis draws its whole schedule before the run: a fault per interval, and at most one step a second
+    besides.
+    """
+    steps = seconds / min(interval or 1.0, 1.0)
+    if not math.isfinite(steps) or steps > limits.SCHEDULE.value:
+        raise limits.LimitExceeded(place, limits.SCHEDULE)

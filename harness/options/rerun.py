@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from splitbrain.harness import limits
 from splitbrain.harness.options import TABLE, default_nodes, default_servers, parser
 
 if TYPE_CHECKING:
@@ -21,7 +22,8 @@ TYPED = "splitbrain_typed"
 
 def command(spec: Spec, prefix: Sequence[str] | None = None) -> list[str]:
     """Return the argv that repeats the run. It starts with `prefix`, by default `splitbrain test`."""
-    return [*(prefix or program()), *words(spec)]
+    adjusted = os.environ.get(limits.VARIABLE)
+    return [*(prefix or program()), *words(spec), *([f"--limit={adjusted}"] if adjusted else [])]
 
 
 def words(spec: Spec) -> list[str]:

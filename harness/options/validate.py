@@ -9,6 +9,9 @@ from splitbrain.harness import limits
 from splitbrain.harness.options import IN_MEMORY, TABLE, Options, WrongOption, default_nodes, resolve, value
 from splitbrain.harness.options import limits as run_limits
 
+_USUAL_TIME_LIMIT_SECONDS = 60.0
+"""Stands for the workload's own time limit, because these checks do not know the workload."""
+
 
 def check(options: Options) -> None:
     """Raise WrongOption if the options are invalid for every workload. The world must have been chosen."""
@@ -52,12 +55,18 @@ def unused_interval(options: Options) -> str | None:
 
 
 def _check_limits(options: Options) -> None:
-    """Reject too many nodes or clients, before anything is allocated for each of them."""
+    """Reject too many nodes, clients or faults, before anything is allocated for each of them."""
     nodes, datacenters, clients = (value(options, name) for name in ("nodes", "datacenters", "concurrency"))
     given = [f"--nodes={nodes}"] * (nodes is not None) + [f"--datacenters={datacenters}"] * (datacenters > 1)
     try:
-        run_limits.NODES.check((nodes or default_nodes(datacenters)) * datacenters, " ".join(given))
-        run_limits.CLIENTS.check(clients, f"--concurrency={clients}")
+        total = (nodes or default_nodes(datacenters)) * datacenters
+        run_limits.check_nodes(total, value(options, "world"), " ".join(given) or "--nodes")
+        limits.CLIENTS.check(clients, f"--concurrency={clients}")
+        if _nemeses(options) != {"none"}:
+            times = {name: value(options, name) for name in ("time-limit", "interval")}
+            place = " ".join(f"--{name}={seconds:g}" for name, seconds in times.items() if seconds)
+            seconds = times["time-limit"] or _USUAL_TIME_LIMIT_SECONDS
+            run_limits.check_schedule(seconds, times["interval"], place or "--time-limit")
     except (limits.LimitExceeded, limits.InvalidSetting) as error:
         raise WrongOption(str(error)) from error
 

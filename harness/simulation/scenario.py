@@ -180,7 +180,7 @@ _PLACE = re.compile(r"(\S+)>(\S+) (?:datagram|stream)|(\S+) sync")
 def read(path: Path) -> Scenario:
     """The scenario in a file. Raises BrokenScenario; OSError if there is no such file."""
     try:
-        data = read_text(path, run_limits.SCENARIO_SIZE).encode()
+        data = read_text(path, limits.SCENARIO_SIZE).encode()
         json_text.check_limits(path, data)
         _check_version(path, data)
         scenario = msgspec.json.decode(data, type=Scenario)
@@ -209,9 +209,9 @@ def _check_version(path: Path, data: bytes) -> None:
 
 
 def _check_limits(path: Path, scenario: Scenario) -> None:
-    """Raise LimitExceeded for too many nodes or clients, or too late a time."""
-    run_limits.NODES.check(scenario.nodes, f"{path}: nodes")
-    run_limits.CLIENTS.check(scenario.concurrency, f"{path}: concurrency")
+    """Raise LimitExceeded for too many nodes or clients, too late a time, or too long a schedule."""
+    run_limits.check_nodes(scenario.nodes, scenario.world, f"{path}: nodes")
+    limits.CLIENTS.check(scenario.concurrency, f"{path}: concurrency")
     seconds = {
         name: abs(getattr(scenario, name))
         for name in ("time_limit", "operation_timeout", "recovered", "healed", "rejoined")
@@ -221,7 +221,9 @@ def _check_limits(path: Path, scenario: Scenario) -> None:
     seconds["departures"] = max((one.delay_ms for one in scenario.departures), default=0) / 1000
     seconds["wan_latency"] = abs(scenario.wan_latency) / 1000
     for name, time in seconds.items():
-        run_limits.SCENARIO_TIME.check(math.ceil(time), f"{path}: {name}")
+        limits.SCENARIO_TIME.check(math.ceil(time), f"{path}: {name}")
+    if scenario.nemesis != "none":
+        run_limits.check_schedule(scenario.time_limit, None, f"{path}: time_limit")
 
 
 def _wrong(scenario: Scenario) -> Iterator[str]:

@@ -49,9 +49,9 @@ def _operation(scenario: Scenario, one: Invocation) -> str:
     what = f"{one.f}"
     if one.key is not None:
         what += f" {one.key}"
-    if one.f == "cas" and isinstance(one.value, list):
+    if one.f == "cas" and _is_list_of(one.value, 2):
         what += f": {one.value[0]} -> {one.value[1]}"
-    elif one.f == "txn" and isinstance(one.value, list):
+    elif one.f == "txn" and _are_lists_of(one.value, 3):
         what = ", ".join(f"{f} {key}" if f == "r" else f"{f} {key} {value}" for f, key, value in one.value)
     elif one.value is not None:
         what += f" := {one.value}" if one.f == "write" else f" {one.value}"
@@ -67,15 +67,34 @@ def _value(value: Any) -> str:
         return "" if value is None else str(value)
     parts = []
     if "cut" in value:
-        parts.append(", ".join(f"{sender}>{receiver}" for sender, receiver in value["cut"]))
+        parts.append(_links(value["cut"]))
     if "nodes" in value:
-        parts.append(", ".join(value["nodes"]) or "nobody")
+        nodes = value["nodes"]
+        parts.append(
+            (", ".join(map(str, nodes)) or "nobody") if isinstance(nodes, list | tuple) else str(nodes)
+        )
     for name, item in value.items():
         if name not in ("cut", "nodes", "target", "note", "links", "waited"):
             parts.append(f"{name} {item}")
     if "links" in value:
-        parts.append("on " + ", ".join(f"{sender}>{receiver}" for sender, receiver in value["links"]))
+        parts.append(f"on {_links(value['links'])}")
     return "; ".join(parts)
+
+
+def _links(links: Any) -> str:
+    """Format a list of links, or a name for some, such as "all"."""
+    if not _are_lists_of(links, 2):
+        return str(links)
+    return ", ".join(f"{sender}>{receiver}" for sender, receiver in links)
+
+
+def _is_list_of(value: Any, length: int) -> bool:
+    """Return whether the value is a list of that length. A hand-written scenario may have any value."""
+    return isinstance(value, list | tuple) and len(value) == length
+
+
+def _are_lists_of(values: Any, length: int) -> bool:
+    return isinstance(values, list | tuple) and all(_is_list_of(one, length) for one in values)
 
 
 def test(scenario: Scenario) -> str:
