@@ -237,6 +237,7 @@ class _Logs:
         wanted = text.encode()
         while True:
             for node, path in self._paths.items():
+                self._read[node] = min(self._read[node], _size(path))  # an oversized log is cut
                 new = _since(path, self._read[node])
                 self._read[node] += new.rfind(b"\n") + 1  # the last line may be incomplete
                 if wanted in new:

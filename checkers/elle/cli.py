@@ -219,6 +219,7 @@ def _judge(file: str, options: Options) -> int:
     """Print what is to be said of the file; the exit code for it. Raises BrokenHistory, OSError."""
     if options.format is not None:
         _check_format(file, options.format)
+    files.refuse_bomb(files.locate(Path(file)))  # before Numba is loaded, which takes as long
     _hear_of_compilation()
     warnings: list[str] = []
     try:

@@ -8,7 +8,6 @@ since the general reader says where and why, and so does any file under a megaby
 
 from __future__ import annotations
 
-import zlib
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -18,7 +17,6 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.elle.transactions import Transactions, from_history, spoken
-from splitbrain.harness import limits
 from splitbrain.harness.history import OK, OPEN, files, formats, roles
 from splitbrain.harness.history.order import by_time
 from splitbrain.harness.history.records import ReadOptions
@@ -52,11 +50,9 @@ def _is_worth_scanning(path: Path) -> bool:
     """Return whether the file is large and full of events. The general reader is stricter about syntax."""
     if not path.is_file():  # a pipe cannot be read twice
         return False
+    files.refuse_bomb(path)  # before its events fill the memory
     with files.opened(path) as file:
         head = file.read(SCAN_BYTES)
-        if not files.is_plain(path) and len(zlib.compress(head)) * limits.ORDINARY_COMPRESSION < len(head):
-            while file.read(SCAN_BYTES):  # refuses a decompression bomb before its events fill the memory
-                pass
     return len(head) == SCAN_BYTES and b"}" in head[SCAN_BYTES // 2 :]
 
 

@@ -6,6 +6,8 @@ import argparse
 import sys
 from typing import Any
 
+from splitbrain.harness.options import add_limit_option
+
 _BROKEN_INPUT = 65
 
 
@@ -17,6 +19,7 @@ def add(commands: Any) -> None:
         metavar="HOSTS",
         help="names separated by commas, an Ansible inventory, or an SSH configuration; FILE:GROUP selects",
     )
+    add_limit_option(parser.add_argument)
     parser.set_defaults(run=_run)
 
 

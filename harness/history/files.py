@@ -189,6 +189,19 @@ def opened(path: str | Path) -> io.BufferedReader:
     return file
 
 
+def refuse_bomb(path: Path) -> None:
+    """Raise LimitExceeded for a decompression bomb, without keeping its content. Raises as `chunks` does.
+
+    Only a file whose start is compressed unusually well is read to its end.
+    """
+    if path.is_file() and not is_plain(path):
+        with opened(path) as file:
+            head = file.read(1 << 20)
+            if len(zlib.compress(head)) * limits.ORDINARY_COMPRESSION < len(head):
+                while file.read(1 << 20):
+                    pass
+
+
 def is_plain(path: Path) -> bool:
     """Return whether the path is a regular, uncompressed file, which can be read again at any offset."""
     if not path.is_file():

@@ -25,6 +25,8 @@ _INT64_MAX = 2**63 - 1
 _NUMBER = re.compile(r"[+-]?(?:[0-9]{1,40}(?:\.[0-9]{0,40})?|\.[0-9]{1,40})(?:[eE][+-]?[0-9]{1,2})?")
 _DECIMAL_COMMA = re.compile(r"-?[0-9]{1,40},[0-9]{1,40}")
 _THOUSANDS = re.compile(r"-?[1-9][0-9]{0,2}(?:,[0-9]{3})+")
+_THOUSANDS_POINT = re.compile(r"[1-9][0-9]{0,2}\.[0-9]{3}")
+_BELOW_THOUSAND = re.compile(r"-1|[0-9]{1,3}")
 _DATE = re.compile(
     r"""(?:(?P<day>[0-9]{4}[-/][0-9]{2}[-/][0-9]{2}|[0-9]{8})[T\ _])?
         (?P<clock>[0-9]{1,2}:[0-9]{2}(?::[0-9]{2})?|[0-9]{6})(?:[.,](?P<fraction>[0-9]{1,40}))?
@@ -64,6 +66,7 @@ def nanoseconds(
 
 def _parse_all(times: list[Any], broken: Callable[[int, str], BrokenHistory]) -> str:
     """Replace each time by a number, and return their kind. Dates become nanoseconds."""
+    _check_points(times, broken)
     commas = [time for time in times if isinstance(time, str) and _DECIMAL_COMMA.fullmatch(time)]
     has_decimal_comma = not all(map(_THOUSANDS.fullmatch, commas))
     first = None
@@ -84,6 +87,26 @@ def _parse_all(times: list[Any], broken: Callable[[int, str], BrokenHistory]) ->
         if kind != first:
             raise broken(at, f"the time {brief(time)} is {kind}, but the first is {first}: use one kind")
     return first or "a number"
+
+
+def _check_points(times: Sequence[Any], broken: Callable[[int, str], BrokenHistory]) -> None:
+    """Refuse times such as "900" and "1.500", whose order depends on whether the point groups thousands."""
+    smallest: tuple[float, int] | None = None
+    largest_whole = -1
+    for at, time in enumerate(times):
+        text = time.strip() if isinstance(time, str) else None
+        if time is None or text in ("", "null", "nil"):
+            continue
+        if text is not None and _THOUSANDS_POINT.fullmatch(text):
+            smallest = min(smallest or (math.inf, at), (float(text), at))
+        elif text is not None and _BELOW_THOUSAND.fullmatch(text):
+            largest_whole = max(largest_whole, int(text))
+        else:
+            return  # with grouped thousands, no time would have another form
+    if smallest is not None and smallest[0] <= largest_whole:
+        why = "write times without thousands separators, or all with the same number of decimals"
+        time = brief(times[smallest[1]])
+        raise broken(smallest[1], f"the time {time} is ambiguous beside {largest_whole}: {why}")
 
 
 def _parse(time: Any) -> tuple[str, int | Decimal]:

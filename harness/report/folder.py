@@ -28,6 +28,7 @@ from splitbrain.harness.store import (
 )
 from splitbrain.harness.store import protocol_trace as protocol
 from splitbrain.harness.store.protocol_trace import Step
+from splitbrain.harness.worlds import node_logs
 
 _Record = TypeVar("_Record")
 _TEXTS = frozenset(
@@ -111,6 +112,7 @@ def load(directory: Path) -> Run:
             warnings.append(
                 f"{path.relative_to(directory)} is not shown: it links to a file outside the run."
             )
+    warnings += [f"{line[0].upper()}{line[1:]}." for line in node_logs.describe_cuts(directory)]
     logs.sort(key=lambda item: (order.get(item[0], len(order)), _natural(item[0])))
     return Run(directory, test, history, results, _steps(directory, warnings), tuple(logs), warnings)
 

@@ -90,7 +90,10 @@ class Promise:
 
 def tell(properties: list[tuple[str, object]], name: str, directory: Path, results: Results) -> None:
     """Say in the summary what came of a run."""
+    from splitbrain.harness.worlds import node_logs
+
     told = f"{results.operations:>7,} ops in {results.seconds:5.1f} s  {_report(directory)}"
+    cuts = node_logs.describe_cuts(directory)
     allowed = [results.summary] if results.outcome == "allowed" else []
     properties.append(
         (
@@ -98,7 +101,7 @@ def tell(properties: list[tuple[str, object]], name: str, directory: Path, resul
             [
                 name,
                 results.outcome,
-                [told, *allowed, *_unexpected(results), *_faults(results), *_size(directory)],
+                [told, *allowed, *_unexpected(results), *_faults(results), *_size(directory), *cuts],
             ],
         )
     )

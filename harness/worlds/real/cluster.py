@@ -11,7 +11,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.worlds import Exit, InjectionError, Link, Skew, cannot
+from splitbrain.harness.worlds import Exit, InjectionError, Link, Skew, cannot, node_logs
 from splitbrain.harness.worlds.links.reset import Stream
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
 from splitbrain.harness.worlds.real.control import Host, numbered
@@ -25,6 +25,8 @@ _LAST_WORDS_SECONDS = 5.0
 
 _PROBE_SECONDS = 0.005
 """How long probes get to cross a link before they are counted."""
+
+_LOG_CHECK_SECONDS = 0.1
 
 
 class OnHosts(ABC):
@@ -43,6 +45,7 @@ class OnHosts(ABC):
         self._client_hosts: dict[str | None, asyncio.Task[ClientHost]] = {}
         """The processes of clients: one beside the nodes (None), one behind each node's links."""
         self._probe_ports: dict[str, int] = {}
+        self._log_timer: asyncio.TimerHandle | None = None
 
     def log(self, node: str) -> Path:
         self._index[node]
@@ -58,6 +61,16 @@ class OnHosts(ABC):
             await self._hosts[node].start(argv, env, log, user)
         finally:
             os.close(log)
+        if self._log_timer is None:
+            self._limit_logs()
+
+    def _limit_logs(self) -> None:
+        """Cut oversized logs, periodically while any node runs. Processes write to them directly."""
+        running = [node for node, host in self._hosts.items() if host.running]
+        for node in running:
+            node_logs.cut(self.log(node))
+        loop = asyncio.get_running_loop()
+        self._log_timer = loop.call_later(_LOG_CHECK_SECONDS, self._limit_logs) if running else None
 
     def running(self, node: str) -> bool:
         return self._hosts[node].running
@@ -104,6 +117,7 @@ class OnHosts(ABC):
         self._subscribers.append(callback)
 
     def _ended(self, record: Exit) -> None:
+        node_logs.cut(self.log(record.node))
         self.exits.append(record)
         for callback in self._subscribers:
             callback(record)

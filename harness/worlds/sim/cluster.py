@@ -23,7 +23,7 @@ from contextlib import redirect_stderr, redirect_stdout
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Any, TextIO
+from typing import Any
 
 from splitbrain.harness.worlds import (
     CAPABILITIES,
@@ -46,7 +46,7 @@ from splitbrain.harness.worlds.sim.hosts import Host
 from splitbrain.harness.worlds.sim.ledger import Audited, Ledger
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.network import Network, ProcessNetwork
-from splitbrain.harness.worlds.sim.output import Log
+from splitbrain.harness.worlds.sim.output import Log, LogFile
 from splitbrain.harness.worlds.sim.process import Details, Process, harness_context
 from splitbrain.harness.worlds.sim.programs import Ports, Program, Telling, Watch, started_by
 from splitbrain.harness.worlds.sim.randomness import Stream
@@ -75,7 +75,7 @@ class _Node:
         self.process: Process | None = None
         self.watch: Watch | None = None
         self.ended = asyncio.Event()
-        self.log: TextIO | None = None
+        self.log: LogFile | None = None
         self.traps: list[_Trap] = []
         self.lives = 0
 
@@ -209,13 +209,13 @@ class SimCluster:
         at.host.up, at.ended, at.watch = True, asyncio.Event(), None
         node = at.host.name
         process = Process(node, self._processes)
-        at.log = self.log(node).open("a", buffering=1)
+        at.log = LogFile(self.log(node), self._loop)
         process.argv = list(argv[2:] if argv[1] == "-m" else argv[1:])
         process.environ = {**os.environ, **env}
         process.home = self.home(node)
         process.random = random.Random(f"{self._seed}/{node}/{at.lives}")
         process.wall_ns, process.monotonic_ns = at.clock.wall_ns, at.clock.monotonic_ns
-        process.log = partial(self._write_log, at.log)
+        process.log = at.log.write
         process.network = ProcessNetwork(self._network, at.host, process)
         process.ended = lambda status: self._end(node, status, expected=process.stopping)
         return process
@@ -487,10 +487,6 @@ class SimCluster:
             logging.getLogger("harness.sim").error("%s", "".join(lines))
         else:
             process.log("".join(lines))
-
-    def _write_log(self, log: TextIO, text: str) -> None:
-        if not log.closed:
-            log.write(text)
 
 
 def _program(process: Process, make: Callable[[], Program]) -> Program:

@@ -8,10 +8,13 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any, TextIO
 
+from splitbrain.harness import limits
+from splitbrain.harness.worlds import node_logs
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
-from splitbrain.harness.worlds.sim.process import Process
+from splitbrain.harness.worlds.sim.process import Process, harness_context
 
 
 @contextmanager
@@ -34,6 +37,36 @@ def output(loop: SimulatedLoop) -> Iterator[None]:
         for handler in handlers:
             handler.removeFilter(outside)
         sys.stdout, sys.stderr = stdout, stderr
+
+
+class LogFile:
+    """A node's log during the life of one process, kept within `limits.LOG`."""
+
+    def __init__(self, path: Path, loop: SimulatedLoop) -> None:
+        self._path = path
+        self._loop = loop
+        self._file = path.open("a", buffering=1)
+        self._check_every = limits.LOG.value // 16
+        self._unchecked = 0
+        """Characters since the size was last checked."""
+
+    def write(self, text: str) -> None:
+        if self._file.closed:
+            return
+        self._file.write(text)
+        self._unchecked += len(text)
+        if self._unchecked > self._check_every:
+            self._file.flush()
+            self._cut()
+
+    def close(self) -> None:
+        self._file.close()
+        self._cut()
+
+    def _cut(self) -> None:
+        self._unchecked = 0
+        with self._loop.outside():  # the sandbox would refuse these files to the writing process
+            harness_context().run(node_logs.cut, self._path)
 
 
 class Log(io.TextIOBase):

@@ -5,11 +5,11 @@ from __future__ import annotations
 import codecs
 from pathlib import Path
 
+from splitbrain.harness import limits
 from splitbrain.harness.worlds import SetupError
 
 FILE_BYTES_MAX = 1 << 20
 LINE_LENGTH_MAX = 16_384
-HOSTS_MAX = 1000
 NESTING_MAX = 16
 """Of directories, includes and jump hosts. OpenSSH has the same limit for includes."""
 
@@ -40,8 +40,11 @@ def read_text(path: Path) -> str:
 
 def check_count(count: int, where: str) -> None:
     """Raise SetupError if `count` hosts are too many."""
-    if count > HOSTS_MAX:
-        raise SetupError(f"{where}: more hosts than the limit of {HOSTS_MAX:,}: list only those of the test")
+    if count > limits.NODES.value:
+        raise SetupError(
+            f"{where}: more hosts than the limit of {limits.NODES.value:,}: list only those of the test, or "
+            "raise it with --limit=nodes=VALUE"
+        )
 
 
 def check_length(line: str, where: str) -> None:

@@ -11,8 +11,9 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from graphlib import CycleError, TopologicalSorter
 
+from splitbrain.harness import limits
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.ssh.host_files import HOSTS_MAX, check_count, quote
+from splitbrain.harness.worlds.ssh.host_files import check_count, quote
 from splitbrain.harness.worlds.ssh.openssh import split_destination
 
 _RANGE = re.compile(r"\[(?:([0-9]{0,9}):([0-9]{1,9})|([a-zA-Z]):([a-zA-Z]))(?::([0-9]{1,9}))?\]")
@@ -139,7 +140,7 @@ def expand_ranges(pattern: str, where: str) -> list[str]:
         width = len(first) if first and first.startswith("0") else 1
         if start > stop or int(step or 1) == 0 or (width > 1 and width != len(last)):
             raise SetupError(f"{where}: {found[0]} is not a range: write [1:5], [01:10], [a:c] or [1:9:2]")
-        numbers = range(start, stop + 1, int(step or 1))[: HOSTS_MAX + 1]
+        numbers = range(start, stop + 1, int(step or 1))[: limits.NODES.value + 1]
         check_count(len(names) * len(numbers), where)
         values = [string.ascii_letters[n] if first_letter else str(n).zfill(width) for n in numbers]
         names = [name + pattern[position : found.start()] + value for name in names for value in values]

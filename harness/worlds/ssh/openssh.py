@@ -122,6 +122,7 @@ class Resolver(ExitStack):
         self._texts: dict[Path, str] = {}
         self._copies: dict[Path | None, str] = {}
         self._settings: dict[Target, Settings] = {}
+        self._caches: dict[Path | None, dict[Target, Settings]] = {}
         self._hops = 0
         self._proxies: set[tuple[str, Host, Path | None]] = set()
 
@@ -202,8 +203,11 @@ class Resolver(ExitStack):
     def _run_ssh(self, target: Target, where: str) -> Settings:
         copy = self._copy(target.config)
         arguments = [*(["-F", copy] if copy else []), *(f"-o{option}" for option in target.options)]
+        cached = self._cached_settings(target.config)
         try:
-            return _dump(*arguments, "--", target.destination)
+            if target not in cached:
+                cached[target] = _dump(*arguments, "--", target.destination)
+            return cached[target]
         except (OSError, subprocess.TimeoutExpired) as error:
             why = error.strerror if isinstance(error, OSError) else f"no result in {_TIMEOUT_SECONDS} s"
             raise SetupError(f"{where}: ssh -G failed: {why}") from error
@@ -212,6 +216,19 @@ class Resolver(ExitStack):
             why = why.replace(copy, str(target.config)) if copy else why
             kind = JumpLoop if "jumphost loop" in why else SetupError
             raise kind(f"{where}: ssh rejects the settings: {ascii(why[:300])[1:-1]}") from error
+
+    def _cached_settings(self, config: Path | None) -> dict[Target, Settings]:
+        """Return what ssh has printed for this content of `config`. A run loads its hosts several times."""
+        if config not in self._caches:
+            path = config or Path(os.path.expanduser("~/.ssh/config"))
+            try:
+                lines = ssh_config.parse(path, self._read(path)) if config or os.path.exists(path) else []
+            except SetupError:  # ssh may still understand the user's own file
+                self._caches[config] = {}
+            else:
+                content = tuple((line.where, line.keyword, line.text) for line in lines)
+                self._caches[config] = _shared_cache(content, frozenset(os.environ.items()))
+        return self._caches[config]
 
     def _copy(self, config: Path | None) -> str:
         """Return the path of a copy of `config` that ssh can read, or "" for ssh's default files."""
@@ -269,6 +286,12 @@ def _dump(*arguments: str) -> Settings:
         keyword, _, value = line.partition(" ")
         settings.setdefault(keyword, []).append(value)
     return settings
+
+
+@functools.lru_cache(maxsize=8)
+def _shared_cache(content: object, environment: object) -> dict[Target, Settings]:
+    """Return the same dictionary for the same configuration, with its includes, and environment."""
+    return {}
 
 
 @functools.cache

@@ -1,0 +1,39 @@
+"""Keeps a node's log within `limits.LOG`, so that a flood of output does not fill the disk.
+
+A log over the limit loses its middle. Its start shows how the node came up, and its end why the node ended.
+"""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+
+from splitbrain.harness import limits
+
+MARKER = "log.cut"
+"""An empty file beside a log that was cut."""
+
+_TAIL_BYTES_MAX = 1 << 20
+
+
+def cut(log: Path) -> None:
+    """Shorten the log in place if it is over the limit. Its writers must append, and may go on meanwhile."""
+    limit = limits.LOG.value
+    with suppress(OSError):  # a missing or read-only log is no reason to end the run
+        if log.stat().st_size <= limit:
+            return
+        with log.open("rb") as file:
+            file.seek(-min(limit // 4, _TAIL_BYTES_MAX), os.SEEK_END)
+            tail = file.read(_TAIL_BYTES_MAX)
+        os.truncate(log, limit // 2)
+        notice = f"\n[WARN] splitbrain: {limits.LimitExceeded('output is missing here', limits.LOG)}\n"
+        with log.open("ab") as file:
+            file.write(notice.encode() + tail[tail.find(b"\n") + 1 :])
+        log.with_name(MARKER).touch()
+
+
+def describe_cuts(run: Path) -> list[str]:
+    """Return a line that names the nodes whose logs were cut in the run's directory, or no line."""
+    nodes = ", ".join(sorted(marker.parent.name for marker in run.glob(f"nodes/*/{MARKER}")))
+    return [f"the log of {nodes} was cut in the middle; keep more with --limit=log=VALUE"] if nodes else []

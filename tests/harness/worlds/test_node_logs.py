@@ -1,0 +1,71 @@
+"""A node that floods its log loses the middle of it, and the run says so."""
+
+import asyncio
+import sys
+
+import pytest
+
+from splitbrain.harness import limits, registry
+from splitbrain.harness.report import folder
+from splitbrain.harness.worlds import node_logs
+
+LIMIT = 1 << 16
+FLOOD = """
+import asyncio
+
+async def main():
+    print("first words")
+    for _ in range(1000):
+        print("x" * 999)
+    print("last words", flush=True)
+    await asyncio.sleep(1000)
+
+asyncio.run(main())
+"""
+
+
+@pytest.fixture(autouse=True)
+def small_limit(monkeypatch):
+    monkeypatch.setenv(limits.VARIABLE, f"log={LIMIT}")
+
+
+def test_a_log_keeps_its_start_and_its_end(tmp_path):
+    log = tmp_path / "nodes" / "n1" / "log"
+    log.parent.mkdir(parents=True)
+    log.write_text("first words\n".ljust(LIMIT, "\n"))
+    node_logs.cut(log)
+    assert (log.stat().st_size, node_logs.describe_cuts(tmp_path)) == (LIMIT, [])
+    with log.open("a", buffering=1) as writer:
+        writer.write("last words\n")
+        node_logs.cut(log)
+        writer.write("later\n")
+    assert log.stat().st_size < LIMIT
+    first, notice, *last = filter(None, log.read_text().splitlines())
+    assert (first, last) == ("first words", ["last words", "later"])
+    assert "--limit=log=VALUE" in notice
+    assert any("The log of n1 was cut" in warning for warning in folder.load(tmp_path).warnings)
+
+
+@pytest.mark.parametrize("name", ["sim", "netns"])
+def test_a_flood_is_cut_while_the_node_runs(name, tmp_path):
+    world = registry.world(name)
+    if missing := world.missing():
+        pytest.skip(missing)
+    (tmp_path / "flood.py").write_text(FLOOD)
+    (tmp_path / "nodes").mkdir()
+
+    async def flood():
+        cluster = await world.open(["n1"], tmp_path / "nodes", 1)
+        try:
+            await cluster.start("n1", [sys.executable, str(tmp_path / "flood.py")], {})
+            async with asyncio.timeout(120):
+                while not node_logs.describe_cuts(tmp_path):  # noqa: ASYNC110 (a file has no event)
+                    await asyncio.sleep(0.05)
+            assert cluster.running("n1")
+        finally:
+            await cluster.close()
+
+    world.run(flood())
+    text = (tmp_path / "nodes" / "n1" / "log").read_text()
+    assert text.startswith("first words\n")
+    assert len(text) <= LIMIT
