@@ -169,8 +169,9 @@ def document(roots: Sequence[Model]) -> dict[str, Any]:
         return value
 
     version = importlib.metadata.version("bokeh")
-    config = encode(Model("DocumentConfig"))
-    return {"version": version, "title": "splitbrain", "config": config, "roots": encode(list(roots))}
+    has_config = tuple(map(int, version.split(".")[:2])) >= (3, 8)  # older versions lack the model
+    config = {"config": encode(Model("DocumentConfig"))} if has_config else {}
+    return {"version": version, "title": "splitbrain", **config, "roots": encode(list(roots))}
 
 
 def script() -> str:
