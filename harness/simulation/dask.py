@@ -65,7 +65,7 @@ def _do(asked: bytes) -> bytes:
     while left := share.work[len(done) :]:
         began = time.monotonic()
         process = subprocess.run(
-            [sys.executable, "-m", "splitbrain.harness.simulation.dask"],
+            [sys.executable, "-P", "-m", "splitbrain.harness.simulation.dask"],
             input=msgspec.json.encode(Share(share.plan, left)),
             capture_output=True,
             env=os.environ | {"PYTHONPATH": os.pathsep.join(filter(None, sys.path))},

@@ -1,0 +1,76 @@
+"""Files of earlier releases open with their own results. `execution/test_recheck.py` does this for runs."""
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness.cli import main
+from splitbrain.harness.index import digests
+from splitbrain.harness.store import night, protocol_trace
+
+RELEASES = Path(__file__).parent / "releases"
+"""One directory per release, named after its commit. `report.html` is cut down to the embedded run."""
+RUNS = Path(__file__).parents[1] / "execution" / "stored"
+
+
+@pytest.fixture(autouse=True)
+def empty_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+@pytest.mark.parametrize("release", ["ba1630d", "d0c180e"])
+def test_an_export_is_still_invalid(release):
+    assert main(["check", "--keyed", str(RELEASES / release / "history.edn")]) == 1
+
+
+@pytest.mark.parametrize(
+    ("release", "note"),
+    [("ba1630d", "note: the recorded failure"), ("d0c180e", "note: the recorded failure returned")],
+)
+def test_a_scenario_replays_without_trust(release, note, capsys):
+    assert main(["replay", str(RELEASES / release / "scenario.json")]) in (0, 1)
+    assert note in capsys.readouterr().out
+
+
+def test_the_index_has_the_stored_verdict_of_each_run():
+    expected = {}
+    for sample in RUNS.iterdir():
+        run = f"{sample.name}/20260101T000000"
+        shutil.copytree(sample, Path("store", run))
+        expected[run] = json.loads((sample / "verdicts.json").read_text())["outcome"]
+    assert main(["index"]) == 0
+    assert {run: one.outcome for run, one in digests.read(Path("store")).items()} == expected
+
+
+def test_an_index_keeps_its_lines():
+    old = (RELEASES / "d0c180e" / "runs.jsonl").read_text()
+    shutil.copytree(RUNS / "replay-format-2", "store/replay/20270101T000000")
+    Path("store/runs.jsonl").write_text(old)
+    assert main(["index"]) == 0
+    assert Path("store/runs.jsonl").read_text().startswith(old)
+    assert len(digests.read(Path("store"))) == len(old.splitlines()) + 1
+
+
+def test_a_page_is_still_invalid():
+    assert main(["check", str(RELEASES / "d0c180e" / "report.html")]) == 1
+
+
+def test_a_trace_opens_whole():
+    lines = (RELEASES / "d0c180e" / protocol_trace.FILE).read_text().splitlines()
+    steps = protocol_trace.read(RELEASES / "d0c180e")
+    assert [(one.at, one.node) for one in steps] == [
+        (one["at"], one["node"]) for one in map(json.loads, lines)
+    ]
+
+
+def test_a_night_is_resumed_without_trust(monkeypatch):
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    directory = Path("store/nights/20260101T000000")
+    directory.mkdir(parents=True)
+    record = json.loads((RELEASES / "d0c180e" / "night.json").read_text())
+    (directory / "night.json").write_text(json.dumps(record | {"budget_seconds": 0}))  # so that nothing runs
+    assert main(["night", "--resume"]) == 2
+    [entry] = night.read(directory).entries
+    assert (entry.options, entry.state) == (record["entries"][0]["options"], "skipped")
