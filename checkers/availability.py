@@ -100,6 +100,7 @@ class Availability:
         last, answer = tried[-1]
         ended = f"{answer.type}: {answer.error}" if answer is not None else "no answer"
         return Evidence(
+            kind="not-recovered",
             summary=(
                 f"On {node}, {len(tried)} operations began within {self.recovery:g} s after the last heal at "
                 f"{heal / 1e9:.3f} s, and none succeeded by then; the last: "

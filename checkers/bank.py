@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from fractions import Fraction
 from typing import Any
 
-from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.decimals import Number, exact, exact_sum, is_number, plain, rounding
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict
@@ -59,7 +59,7 @@ class Bank:
         ]
         for row, value in reads:
             if not isinstance(value, dict):
-                return _unknown(f"Not judged: {_words.describe(history, row)}: that is no map of balances.")
+                return _unknown(f"Not judged: {describe.describe(history, row)}: that is no map of balances.")
         if not reads:
             return _unknown("There is nothing to judge: no read succeeded.")
         _, first = min(reads, key=lambda read: int(operations.complete[read[0]]))
@@ -74,8 +74,9 @@ class Bank:
         rounded = errors.pop(_ROUNDED, [])
         evidence = [
             Evidence(
-                summary=f"{kind}: {_words.who(history, row)} {what} ({_words.seconds(history, event)}).",
-                operations=_words.events(history, [row]),
+                kind=describe.slug(kind),
+                summary=f"{kind}: {describe.who(history, row)} {what} ({describe.seconds(history, event)}).",
+                operations=describe.events(history, [row]),
                 details={"kind": kind},
             )
             for kind, rows in errors.items()
@@ -92,7 +93,7 @@ class Bank:
             valid = "unknown"
             row, what = rounded[0]
             summary = (
-                f"Not decided: {_words.who(history, row)} {what}, and {len(rounded)} of {len(reads)} reads "
+                f"Not decided: {describe.who(history, row)} {what}, and {len(rounded)} of {len(reads)} reads "
                 "are off by so little that rounding may explain it. Use whole numbers, such as cents."
             )
         elif (unseen := _unseen(history, reads)) > UNSEEN_MAX:
@@ -124,7 +125,7 @@ class Bank:
             empty = next(account for account, balance in balances.items() if not _numbers([balance]))
             return (
                 "No balance",
-                f"read {_words.value_text(balances[empty])} as the balance of account {empty}",
+                f"read {describe.value_text(balances[empty])} as the balance of account {empty}",
             )
         if (found := exact_sum(numbers)) != total:
             off = abs(Fraction(found - total)) > rounding(numbers, additions)

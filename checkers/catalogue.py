@@ -17,6 +17,9 @@ from __future__ import annotations
 from typing import Any
 
 from splitbrain.checkers import Checker
+from splitbrain.checkers._common.initial_option import LISTS, REGISTERS, holding
+
+__all__ = ["LISTS", "NAMES", "REGISTERS", "checker_named", "holding"]
 
 NAMES = (
     "list-append",
@@ -42,24 +45,6 @@ NAMES = (
     "indexes",
     "coordinates",
 )
-
-
-REGISTERS = ("rw-register", "sessions", "servers", "staleness", "consistent-prefix")
-LISTS = ("list-append", "set-full", "set-final")
-
-
-def holding(name: str, initial: Any) -> Any:
-    """What the checker's objects held at first, as it was told: one value of all, or a map by key. Raises
-    ValueError."""
-    kind = name.partition(":")[0]
-    if kind not in (*REGISTERS, *LISTS, "counter-bounds"):
-        raise ValueError(f"{kind} takes no initial value")
-    type_, what = {"counter-bounds": (int | float, "a number")}.get(kind, (list, "a list"))
-    if kind not in REGISTERS:
-        for value in initial.values() if isinstance(initial, dict) else [initial]:
-            if not isinstance(value, type_ | None) or isinstance(value, bool):
-                raise ValueError(f"{kind}: what it holds at first is {what}, not {value!r}"[:200])
-    return initial
 
 
 def checker_named(name: str, elle_command: str | None = None, initial: Any = None) -> Checker | None:

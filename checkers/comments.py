@@ -21,7 +21,7 @@ from bisect import bisect_left
 from dataclasses import dataclass
 from typing import Any
 
-from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common import describe
 from splitbrain.harness.history import FAIL, OK, History
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -67,7 +67,7 @@ class Comments:
                 continue
             if not isinstance(value, list | tuple | None):
                 return self._unknown(
-                    f"Not judged: {_words.describe(history, row)}: that is no set of values."
+                    f"Not judged: {describe.describe(history, row)}: that is no set of values."
                 )
             reads += 1
             seen = {_plain(one) for one in value or ()}
@@ -100,10 +100,11 @@ class Comments:
         first = missing[0]
         more = f" (and {len(missing) - 1} more)" if len(missing) > 1 else ""
         return Evidence(
-            summary=f"{_words.who(history, read)} saw {values[later]} and not {values[first]}{more}, "
-            f"which was written before: {_words.describe(history, first)}, "
-            f"then {_words.describe(history, later)}.",
-            operations=_words.events(history, [first, later, read]),
+            kind="missing",
+            summary=f"{describe.who(history, read)} saw {values[later]} and not {values[first]}{more}, "
+            f"which was written before: {describe.describe(history, first)}, "
+            f"then {describe.describe(history, later)}.",
+            operations=describe.events(history, [first, later, read]),
             details={"kind": "Missing", "missing": len(missing)},
         )
 

@@ -27,7 +27,7 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.decimals import exact, is_number, plain, rounding
 from splitbrain.checkers._common.initial_values import told
 from splitbrain.checkers._common.register_columns import NotARegister
@@ -66,7 +66,7 @@ class Counter:
         for row in np.flatnonzero(adds | reads).tolist():
             value = amounts[row] if adds[row] else results[row]
             if not is_number(value):
-                return self._unknown(f"Not judged: {_words.describe(history, row)}: that is no number.")
+                return self._unknown(f"Not judged: {describe.describe(history, row)}: that is no number.")
         if not reads.any():
             late = "" if self.converges is None else f", {self.converges:g} s after the last addition"
             return self._unknown(f"There is nothing to judge: no read succeeded{late}.", reads=0)
@@ -109,8 +109,9 @@ class Counter:
                     bounds = f"it held at least {least} and at most {most}, of which {first[key]} at first"
                 evidence.append(
                     Evidence(
-                        summary=f"{_words.describe(history, row)}, but {bounds}.",
-                        operations=_words.events(history, [row]),
+                        kind="out-of-bounds",
+                        summary=f"{describe.describe(history, row)}, but {bounds}.",
+                        operations=describe.events(history, [row]),
                         key=history.keys[key],
                         details={"kind": "Out of bounds"},
                     )

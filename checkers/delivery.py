@@ -358,6 +358,7 @@ class _Queue:
         key = self.history.keys[int(self.history.operations.key[rows[0]])]
         where = "" if key is None else f" on key {key}"
         return Evidence(
+            kind=describe.slug(kind),
             summary=f"{kind.capitalize()}{where}: {said}{more}.",
             operations=describe.events(self.history, rows),
             key=key,

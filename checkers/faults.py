@@ -252,11 +252,12 @@ class Faults:
                 if self._is_majority(group) and _stands(group, condition) and tried.begun:
                     together = " ".join(node for node in self.nodes if node in group)
                     return Evidence(
+                        kind="majority-unserved",
                         summary=(
                             f"From {condition.begin_ns / 1e9:.1f} s on {together} were together for "
                             f"{seconds:.1f} s, and none of the {tried.begun:,} operations that their "
                             "clients began succeeded meanwhile."
-                        )
+                        ),
                     )
         return None
 

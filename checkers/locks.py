@@ -36,7 +36,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.monotonic import went_back
 from splitbrain.checkers._common.values import hashable
 from splitbrain.harness.faults.timeline import last_heal_ns
@@ -212,7 +212,7 @@ class _Lock:
         if self.release[one] >= 0 and self.end[one] == self.history.operations.invoke[self.release[one]]:
             said += f", until {self._say(self.release[one])}"
         elif self.end[one] < len(self.history):
-            said += f", with a lease until {_words.seconds(self.history, int(self.end[one]))}"
+            said += f", with a lease until {describe.seconds(self.history, int(self.end[one]))}"
         else:
             said += ", and did not release it"
         rows = [int(row) for hold in (one, other) for row in (self.acquire[hold], self.release[hold])]
@@ -268,13 +268,14 @@ class _Lock:
         return []
 
     def _say(self, row: int) -> str:
-        return _words.describe(self.history, int(row))
+        return describe.describe(self.history, int(row))
 
     def _evidence(self, kind: str, said: str, rows: list[int]) -> Evidence:
         where = "" if self.key is None else f" on key {self.key}"
         return Evidence(
+            kind=describe.slug(kind),
             summary=f"{kind.capitalize()}{where}: {said}.",
-            operations=_words.events(self.history, rows),
+            operations=describe.events(self.history, rows),
             key=self.key,
             details={"kind": kind, "operations": [self._say(row) for row in rows]},
         )

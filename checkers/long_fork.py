@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
-from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common import describe
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -72,7 +72,7 @@ class LongFork:
         ):
             ok = operations.outcome[row] == OK
             micro = result if ok else argument
-            said = _words.describe(history, row)
+            said = describe.describe(history, row)
             if not _is_transaction(micro):
                 raise _NotJudged(f"{said}: that is no list of reads and writes")
             if [f for f, _, _ in micro] == ["w"]:
@@ -115,14 +115,15 @@ def _forks(history: History, reads: list[_Read]) -> list[Evidence]:
         gained = [key for key, value in more.items() if value is not None and less[key] is None]
         if missed:
             summary = (
-                f"{_words.who(history, one)} saw {missed[0]} and not {gained[0]}, and "
-                f"{_words.who(history, other)} saw {gained[0]} and not {missed[0]}: they disagree which was "
-                f"written first."
+                f"{describe.who(history, one)} saw {missed[0]} and not {gained[0]}, and "
+                f"{describe.who(history, other)} saw {gained[0]} and not {missed[0]}: they disagree which "
+                "was written first."
             )
             found.append(
                 Evidence(
+                    kind="long-fork",
                     summary=summary,
-                    operations=_words.events(history, [one, other]),
+                    operations=describe.events(history, [one, other]),
                     details={"kind": "Long fork", "keys": [missed[0], gained[0]]},
                 )
             )

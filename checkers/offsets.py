@@ -25,6 +25,7 @@ from collections.abc import Iterator
 from itertools import pairwise
 from typing import Any, NamedTuple
 
+from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.describe import value_text
 from splitbrain.checkers._common.values import hashable, original
 from splitbrain.harness.history import History, Op
@@ -98,6 +99,7 @@ class _Anomaly(NamedTuple):
     def evidence(self) -> Evidence:
         key = self.operations[0].begun.key
         return Evidence(
+            kind=describe.slug(self.kind),
             summary=f"{self.kind.capitalize()} in log {key}: {self.text}.",
             operations=sorted({event.index for one in self.operations for event in one}),
             key=key,

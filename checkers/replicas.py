@@ -60,7 +60,12 @@ class Replicas:
                     "after everything had healed and recovered."
                 ),
                 evidence=[
-                    Evidence(summary=_difference(key, nodes, had), key=key, operations=[completed.index])
+                    Evidence(
+                        kind="diverged",
+                        summary=_difference(key, nodes, had),
+                        key=key,
+                        operations=[completed.index],
+                    )
                     for key, had in list(value["differences"].items())[:_EVIDENCE_MAX]
                 ],
                 details={**details, "keys that differ": differing, "differences": value["differences"]},

@@ -17,7 +17,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common import describe
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Verdict
 
@@ -41,7 +41,7 @@ class Sequential:
                 continue
             if not isinstance(value, list) or len(value) != 2 or not isinstance(value[1], list):
                 return self._unknown(
-                    f"Not judged: {_words.describe(history, row)}: that is no [key, values]."
+                    f"Not judged: {describe.describe(history, row)}: that is no [key, values]."
                 )
             key, parts = value
             there = [part is not None for part in parts]
@@ -69,9 +69,10 @@ class Sequential:
         seen = there.index(True)
         missing = there.index(False, seen)
         return Evidence(
-            summary=f"{_words.who(history, row)} read key {key}, newest insert first: {parts}; it saw "
+            kind="missing",
+            summary=f"{describe.who(history, row)} read key {key}, newest insert first: {parts}; it saw "
             f"number {len(parts) - seen} and not number {len(parts) - missing}, which was inserted before.",
-            operations=_words.events(history, [row]),
+            operations=describe.events(history, [row]),
             details={"kind": "Missing"},
         )
 

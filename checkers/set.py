@@ -166,7 +166,13 @@ def _evidence(history: History, read: _LastRead) -> Iterator[Evidence]:
 
     def evidence(kind: str, summary: str, rows: list[int]) -> Evidence:
         events = describe.events(history, rows)
-        return Evidence(summary=f"{kind}: {summary}", operations=events, key=key, details={"kind": kind})
+        return Evidence(
+            kind=describe.slug(kind),
+            summary=f"{kind}: {summary}",
+            operations=events,
+            key=key,
+            details={"kind": kind},
+        )
 
     for element in read.lost[:EVIDENCE_MAX]:
         row = read.acknowledged[element]

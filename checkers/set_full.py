@@ -28,7 +28,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.initial_values import told
 from splitbrain.checkers._common.quantiles import quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
@@ -69,7 +69,7 @@ class SetFull:
             return Verdict(checker=self.name, valid="unknown", summary=f"Not judged: {error}.")
         for invoke, completion in history.pairs():
             shown = completion is not None and completion.type == "ok" and invoke.f == "read"
-            if shown and completion is not None and (strange := _words.no_list(history, completion.index)):
+            if shown and completion is not None and (strange := describe.no_list(history, completion.index)):
                 return Verdict(checker=self.name, valid="unknown", summary=strange)
             if invoke.f in ("add", "read"):
                 if invoke.key not in sets:
@@ -284,7 +284,7 @@ class _Set:
                 self._evidence(
                     "unexpected",
                     f"Unexpected: the read at {self._at(completion)}{self._by(completion)} shows "
-                    f"{_words.value_text(original(token))}{self.where}, which {why}"
+                    f"{describe.value_text(original(token))}{self.where}, which {why}"
                     + _more(len({one for one, _, _ in self.unexpected}) - 1),
                     [invoke, completion, row],
                     [original(one) for one, _, _ in self.unexpected],
@@ -296,7 +296,7 @@ class _Set:
                 self._evidence(
                     "duplicated",
                     f"Duplicated: the read at {self._at(completion)}{self._by(completion)} shows "
-                    f"{_words.value_text(original(token))}{self.where} more than once"
+                    f"{describe.value_text(original(token))}{self.where} more than once"
                     + _more(len({one for one, _, _ in self.duplicated}) - 1),
                     [invoke, completion],
                     [original(one) for one, _, _ in self.duplicated],
@@ -315,7 +315,7 @@ class _Set:
             proof += f" at {self._at(known)}{self._by(known)}"
         return self._evidence(
             kind,
-            f"{word}: {_words.value_text(one.value)}{self.where} was {proof}, and is missing from the read "
+            f"{word}: {describe.value_text(one.value)}{self.where} was {proof}, and is missing from the read "
             f"that began at {self._at(invoke)}{self._by(completion)}" + _more(len(elements) - 1),
             [one.row, known, invoke, completion],
             [element.value for element in elements],
@@ -323,6 +323,7 @@ class _Set:
 
     def _evidence(self, kind: str, summary: str, shown: list[Op | None], elements: list[Any]) -> Evidence:
         return Evidence(
+            kind=describe.slug(kind),
             summary=summary + ".",
             operations=sorted({op.index for op in shown if op is not None}),
             key=self.key,
@@ -330,7 +331,7 @@ class _Set:
         )
 
     def _at(self, op: Op) -> str:
-        return _words.seconds(self.history, op.index)
+        return describe.seconds(self.history, op.index)
 
     def _by(self, op: Op) -> str:
         return f" (client at {op.node})" if op.node else f" (process {op.process})"

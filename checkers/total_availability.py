@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common import describe
 from splitbrain.harness.faults.timeline import first_beyond_links, kind_name
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Verdict
@@ -47,8 +47,9 @@ class TotalAvailability:
             summary = f"All {count} operations{scope} were served."
             return Verdict(checker=self.name, valid="valid", summary=summary)
         first = Evidence(
-            summary=f"{_words.describe(history, unserved[0])}.",
-            operations=_words.events(history, unserved[:1]),
+            kind="unserved",
+            summary=f"{describe.describe(history, unserved[0])}.",
+            operations=describe.events(history, unserved[:1]),
         )
         summary = f"{len(unserved)} of {count} operations{scope} were not served: {first.summary}"
         return Verdict(checker=self.name, valid="invalid", summary=summary, evidence=[first])

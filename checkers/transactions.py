@@ -31,6 +31,7 @@ from typing import Any
 import msgspec
 
 from splitbrain import ROOT
+from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.values import FOUND_OUT
 from splitbrain.checkers.elle.transactions import NotTransactions, Workload, from_history
 from splitbrain.harness.history import History, edn
@@ -253,6 +254,7 @@ def _evidence(name: str, case: dict[str, Any]) -> Evidence:
         ]
     summary = "; ".join(f"{one['text']} ({one['edge']}: {one['why']})" for one in details.get("cycle", []))
     return Evidence(
+        kind=describe.slug(name),
         summary=f"{name}: {summary or json.dumps(case)[:300]}",
         operations=sorted({op["index"] for op in ops if isinstance(op.get("index"), int)}),
         details=details,

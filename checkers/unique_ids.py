@@ -93,6 +93,7 @@ def _evidence(history: History, kind: str, rows: list[int] | tuple[int, int]) ->
     where = "" if key is None else f" on key {key}"
     joined = ", and ".join(said[:3]) if kind == "duplicate" else f"{said[1]}, after {said[0]}"
     return Evidence(
+        kind=describe.slug(kind),
         summary=f"{kind.capitalize()}{where}: {joined}.",
         operations=describe.events(history, list(rows)),
         key=key,

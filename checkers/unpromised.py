@@ -179,6 +179,7 @@ def _reads_of_unwritten_values(history: History) -> Iterator[Evidence]:
         is_value = invoke.f == "read" and done is not None and done.type == "ok" and done.value is not None
         if is_value and done is not None and (invoke.key, hashable(done.value)) not in written:
             yield Evidence(
+                kind="unexpected",
                 summary=f"Process {invoke.process} read {done.value!r}, which no client wrote.",
                 operations=[invoke.index, done.index],
                 key=invoke.key,

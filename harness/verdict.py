@@ -28,6 +28,9 @@ class Evidence(msgspec.Struct, kw_only=True, omit_defaults=True):
 
     summary: str
     """One or two sentences in plain words: which operations, and why they cannot all be true."""
+    kind: str | None = None
+    """The type of anomaly, for programs: lower-case words joined by hyphens, such as "stale-read". It stays
+    the same when `summary` is reworded. Every built-in checker sets it; verdicts of version 0.1 have none."""
     operations: list[int] = []
     """Indices of the history's events that show it: the smallest such part that is known."""
     accused: int | None = None

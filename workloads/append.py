@@ -11,17 +11,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.elle import consistency
 from splitbrain.checkers.elle.transactions import Workload as Model
 from splitbrain.checkers.isolation import Isolation
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.checkers.transactions import Transactions
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._atomic import atomic
+from splitbrain.workloads._checkers import common_checkers
 from splitbrain.workloads._transactions import PROBE, TransactionClient, Write, models, operations
 
 
@@ -49,9 +47,4 @@ class Append(Workload):
         return TransactionClient(await atomic(test, cluster, node))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return (
-            Isolation(Transactions(self.model, models(test.promise))),
-            Availability(test.system.recovery_bound(test.options)),
-            Stats(),
-            Performance(),
-        )
+        return Isolation(Transactions(self.model, models(test.promise))), *common_checkers(test)

@@ -12,16 +12,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.bank import Bank as Balances
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Context, Operation, Source
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._atomic import Atomic, atomic
+from splitbrain.workloads._checkers import common_checkers
 
 ACCOUNTS = tuple(f"account{number}" for number in range(8))
 BEGINNING = 100
@@ -47,12 +45,7 @@ class Bank(Workload):
         return BankClient(await atomic(test, cluster, node))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return (
-            Balances(BEGINNING * len(ACCOUNTS)),
-            Availability(test.system.recovery_bound(test.options)),
-            Stats(),
-            Performance(),
-        )
+        return Balances(BEGINNING * len(ACCOUNTS)), *common_checkers(test)
 
 
 def _transfer(context: Context) -> Operation:

@@ -8,17 +8,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.counter import Counter as Bounds
 from splitbrain.checkers.counter import StaleCounter
 from splitbrain.checkers.linearizability.linearizable import Linearizable
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.systems.clients import Counting
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
+from splitbrain.workloads._checkers import common_checkers
 from splitbrain.workloads._settled import once_settled
 
 KEY = "counter"
@@ -51,9 +49,7 @@ class Counter(Workload):
         return (
             bounds,
             *([Linearizable("counter")] if model == "linearizable" else []),
-            Availability(test.system.recovery_bound(test.options)),
-            Stats(),
-            Performance(),
+            *common_checkers(test),
         )
 
 

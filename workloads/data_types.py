@@ -10,14 +10,12 @@ import itertools
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.linearizability.linearizable import Linearizable
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.systems.clients import Collections
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
+from splitbrain.workloads._checkers import common_checkers
 
 
 class DataType(Workload):
@@ -34,12 +32,7 @@ class DataType(Workload):
         return CollectionClient(await test.kv(cluster, node, "apply"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return (
-            Linearizable(self.model),
-            Availability(test.system.recovery_bound(test.options)),
-            Stats(),
-            Performance(),
-        )
+        return Linearizable(self.model), *common_checkers(test)
 
 
 class Stack(DataType):

@@ -9,15 +9,13 @@ import itertools
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from splitbrain.checkers.availability import Availability
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.systems.clients import Echoing
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.verdict import Evidence, Verdict
 from splitbrain.harness.worlds import Cluster
+from splitbrain.workloads._checkers import common_checkers
 
 EVIDENCE_MAX = 5
 
@@ -37,7 +35,7 @@ class Echo(Workload):
         return EchoClient(await test.kv(cluster, node, "echo"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Echoes(), Availability(test.system.recovery_bound(test.options)), Stats(), Performance()
+        return Echoes(), *common_checkers(test)
 
 
 def _texts() -> Iterator[Operation]:
@@ -67,6 +65,7 @@ class Echoes:
         wrong = [row for row in answered if said[row] != heard[row]]
         evidence = [
             Evidence(
+                kind="wrong-echo",
                 summary=f"{said[row]!r} was answered by {heard[row]!r}",
                 operations=[int(operations.invoke[row]), int(operations.complete[row])],
             )

@@ -9,14 +9,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.membership.rumours import Rumours
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
+from splitbrain.workloads._checkers import common_checkers
 
 EVENTS_MAX = 200
 """Agents remember the last ones alone (Consul: 256), and a run that fires more would see them forget."""
@@ -46,12 +44,7 @@ class Events(Workload):
         return EventsClient(await test.kv(cluster, node, "fire", "events"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return (
-            Rumours(*_spread(test), test.nodes, _join(test)),
-            Availability(test.system.recovery_bound(test.options)),
-            Stats(),
-            Performance(),
-        )
+        return Rumours(*_spread(test), test.nodes, _join(test)), *common_checkers(test)
 
 
 class EventsClient:

@@ -12,15 +12,13 @@ from functools import partial
 from operator import eq
 from typing import Any
 
-from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.membership.failover import Datacenter, Failover
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Context, Generator, Operation, Source, nanoseconds
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
+from splitbrain.workloads._checkers import common_checkers
 from splitbrain.workloads.services import ServicesClient, bound
 
 SERVICE = "shop"
@@ -72,9 +70,7 @@ class FailoverWorkload(Workload):
         }
         return (
             Failover(bound(test), bound(test) + test.system.recovery_bound(test.options), datacenters),
-            Availability(test.system.recovery_bound(test.options)),
-            Stats(),
-            Performance(),
+            *common_checkers(test),
         )
 
 

@@ -9,15 +9,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.membership.gossip import Gossip as GossipChecker
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.systems import MembershipBounds, Options, System
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
+from splitbrain.workloads._checkers import common_checkers
 
 
 class Gossip(Workload):
@@ -49,9 +47,7 @@ class Gossip(Workload):
         bounds = _bounds(test)
         return (
             GossipChecker(bounds.detect, bounds.converge, bounds.formula, test.nodes),
-            Availability(test.system.recovery_bound(test.options)),
-            Stats(),
-            Performance(),
+            *common_checkers(test),
         )
 
 

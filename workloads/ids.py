@@ -8,15 +8,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from splitbrain.checkers.availability import Availability
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.checkers.unique_ids import UniqueIds
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.systems.clients import Numbering
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
+from splitbrain.workloads._checkers import common_checkers
 
 KEY = "ids"
 
@@ -40,12 +38,7 @@ class Ids(Workload):
         return IdClient(await test.kv(cluster, node, "generate"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return (
-            UniqueIds(),
-            Availability(test.system.recovery_bound(test.options)),
-            Stats(),
-            Performance(),
-        )
+        return UniqueIds(), *common_checkers(test)
 
 
 class IdClient:

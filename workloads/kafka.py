@@ -14,15 +14,13 @@ from collections.abc import Iterator, Sequence
 from random import Random
 from typing import Any
 
-from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.offsets import Offsets
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.systems.clients import NOT_SENT, Refused, Streaming
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
+from splitbrain.workloads._checkers import common_checkers
 from splitbrain.workloads._settled import once_settled
 
 KEYS = ("1", "2", "3", "4")
@@ -50,7 +48,7 @@ class Kafka(Workload):
         return KafkaClient(await test.kv(cluster, node, "send", "poll", "commit_offset", "committed_offset"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return Offsets(), Availability(test.system.recovery_bound(test.options)), Stats(), Performance()
+        return Offsets(), *common_checkers(test)
 
 
 def _operations(random: Random) -> Iterator[Operation]:

@@ -14,16 +14,14 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.locks import Locks
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.history import History
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.verdict import Verdict
 from splitbrain.harness.worlds import Cluster
+from splitbrain.workloads._checkers import common_checkers
 from splitbrain.workloads._contest import Contest
 
 LEASE_SECONDS = 2.0
@@ -56,12 +54,7 @@ class Leader(Workload):
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         locks = Locks(fencing=True, lease_seconds=LEASE_SECONDS, free_seconds=FREE_SECONDS)
-        return (
-            locks if test.fresh else _StaleObservers(locks),
-            Availability(test.system.recovery_bound(test.options)),
-            Stats(),
-            Performance(),
-        )
+        return locks if test.fresh else _StaleObservers(locks), *common_checkers(test)
 
 
 @dataclass(frozen=True, slots=True)

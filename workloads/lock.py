@@ -15,16 +15,14 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.locks import Locks
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import Disconnected, Refused
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
+from splitbrain.workloads._checkers import common_checkers
 
 KEYS = 5
 USES_MAX = 4
@@ -66,12 +64,7 @@ class Lock(Workload):
         return LockClient(await test.kv(cluster, node, "acquire", "use", "release", "read"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return (
-            Locks(fencing=True, free_seconds=FREE_SECONDS),
-            Availability(test.system.recovery_bound(test.options)),
-            Stats(),
-            Performance(),
-        )
+        return Locks(fencing=True, free_seconds=FREE_SECONDS), *common_checkers(test)
 
 
 class Mutex(Lock):
@@ -87,12 +80,7 @@ class Mutex(Lock):
         return NEVER_LATE_SECONDS if operation.f in ("acquire", "use") else 0.0
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return (
-            Locks(free_seconds=FREE_SECONDS),
-            Availability(test.system.recovery_bound(test.options)),
-            Stats(),
-            Performance(),
-        )
+        return Locks(free_seconds=FREE_SECONDS), *common_checkers(test)
 
 
 class LockClient:

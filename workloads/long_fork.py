@@ -13,15 +13,13 @@ from collections.abc import Sequence
 
 import msgspec
 
-from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.long_fork import LongFork as Forks
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._atomic import atomic
+from splitbrain.workloads._checkers import common_checkers
 from splitbrain.workloads._transactions import PROBE, TransactionClient
 
 KEYS = 3
@@ -48,12 +46,7 @@ class LongFork(Workload):
         return TransactionClient(await atomic(test, cluster, node))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return (
-            Forks(),
-            Availability(test.system.recovery_bound(test.options)),
-            Stats(),
-            Performance(),
-        )
+        return Forks(), *common_checkers(test)
 
 
 class Operations(msgspec.Struct, frozen=True):

@@ -13,17 +13,15 @@ from typing import Any, get_args
 
 import msgspec
 
-from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.delivery import Guarantee, Order, delivery
 from splitbrain.checkers.linearizability.linearizable import Linearizable
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems.clients import Queueing
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
+from splitbrain.workloads._checkers import common_checkers
 
 QUEUE = "queue"
 ENQUEUES_PER_DEQUEUE = 2
@@ -59,12 +57,7 @@ class Queue(Workload):
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         model = (test.promise and test.promise.model) or "at-least-once"
-        return (
-            Linearizable("queue") if model == "linearizable" else delivery(model),
-            Availability(test.system.recovery_bound(test.options)),
-            Stats(),
-            Performance(),
-        )
+        return Linearizable("queue") if model == "linearizable" else delivery(model), *common_checkers(test)
 
 
 def _in_and_out(backlog_max: float) -> Iterator[Operation]:

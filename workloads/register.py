@@ -17,17 +17,15 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.online import RegisterFollower
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.checkers.versions.stale_reads import StaleReads
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step, fill
 from splitbrain.harness.history import UNSUPPORTED, Op
 from splitbrain.harness.systems.clients import KV, MISMATCH, NOT_SENT, Deleting, Refused
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Follower, Test, Workload
 from splitbrain.harness.worlds import Cluster
+from splitbrain.workloads._checkers import common_checkers
 
 KEYS_AT_A_TIME = 3
 OPERATIONS_PER_KEY = 250
@@ -73,12 +71,7 @@ class Register(Workload):
             if options.reads == "consistent":  # the run does not look for stale reads, so it misses none
                 servers = ()
             stale = StaleReads(promise.staleness, servers, test.nodes)
-        return (
-            stale or Linearizable("cas-register"),
-            Availability(test.system.recovery_bound(test.options)),
-            Stats(),
-            Performance(),
-        )
+        return stale or Linearizable("cas-register"), *common_checkers(test)
 
     def followers(self, test: Test) -> Sequence[Follower]:
         # A follower stops the run as `invalid`, also at a stale read or a loss that the promise allows.

@@ -9,14 +9,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.locks import Locks
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
+from splitbrain.workloads._checkers import common_checkers
 from splitbrain.workloads._contest import Contest
 
 PLACES = 3
@@ -46,12 +44,7 @@ class Semaphore(Workload):
         return SemaphoreClient(await test.kv(cluster, node, "enter", "leave", "read"))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return (
-            Locks(lease_seconds=LEASE_SECONDS, places=PLACES),
-            Availability(test.system.recovery_bound(test.options)),
-            Stats(),
-            Performance(),
-        )
+        return Locks(lease_seconds=LEASE_SECONDS, places=PLACES), *common_checkers(test)
 
 
 class SemaphoreClient:

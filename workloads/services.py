@@ -15,17 +15,15 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.membership.discovery import Discovery
 from splitbrain.checkers.membership.indexes import Indexes
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.checkers.unpromised import Hoped
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step, reserve
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Options, System
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
+from splitbrain.workloads._checkers import common_checkers
 from splitbrain.workloads._freshness import has_fresh_reads, ordered_servers
 
 SERVICES = ("web", "db", "batch")
@@ -81,9 +79,7 @@ class Services(Workload):
         return (
             Discovery(bound(test), test.nodes, () if fresh else test.nodes[: test.options.servers]),
             indexes,
-            Availability(test.system.recovery_bound(test.options)),
-            Stats(),
-            Performance(),
+            *common_checkers(test),
         )
 
 

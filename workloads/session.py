@@ -18,9 +18,6 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.availability import Availability
-from splitbrain.checkers.performance import Performance
-from splitbrain.checkers.stats import Stats
 from splitbrain.checkers.versions.servers import Servers
 from splitbrain.checkers.versions.sessions import SINGLE, Sessions
 from splitbrain.checkers.versions.staleness import Staleness
@@ -30,6 +27,7 @@ from splitbrain.harness.history import Op, Versioned
 from splitbrain.harness.systems.clients import KV, Watching
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
+from splitbrain.workloads._checkers import common_checkers
 from splitbrain.workloads._freshness import has_fresh_reads, has_ordered_servers
 
 KEYS = 3
@@ -69,9 +67,7 @@ class Session(Workload):
             *([servers] if has_ordered_servers(test) else []),
             Sessions((*SINGLE, "causal") if has_fresh_reads(test) else ()),
             Staleness(0.0 if test.promise is None or test.promise.fresh else test.promise.staleness),
-            Availability(test.system.recovery_bound(test.options)),
-            Stats(),
-            Performance(),
+            *common_checkers(test),
         )
 
 

@@ -12,16 +12,14 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from splitbrain.checkers.availability import Availability
 from splitbrain.checkers.online_set import SetFollower
-from splitbrain.checkers.performance import Performance
 from splitbrain.checkers.set_full import SetFull
-from splitbrain.checkers.stats import Stats
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
 from splitbrain.harness.systems.clients import KV
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Follower, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
+from splitbrain.workloads._checkers import common_checkers
 from splitbrain.workloads._settled import once_settled
 
 PREFIX = "set/"
@@ -53,9 +51,7 @@ class Set(Workload):
         return (
             # Without consistent reads nobody promises that a read is fresh, but nothing may be lost.
             SetFull(linearizable=test.fresh, converges=converges),
-            Availability(test.system.recovery_bound(test.options)),
-            Stats(),
-            Performance(),
+            *common_checkers(test),
         )
 
     def followers(self, test: Test) -> Sequence[Follower]:

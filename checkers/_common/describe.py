@@ -10,6 +10,11 @@ from typing import Any
 from splitbrain.harness.history import FAIL, OK, History, Op, edn
 
 
+def slug(name: str) -> str:
+    """Turn the name of an anomaly into an `Evidence.kind`: "Seen, but not there" is "seen-but-not-there"."""
+    return "-".join(re.findall(r"[a-z0-9]+", name.lower()))
+
+
 def value_text(value: Any) -> str:
     """A value as the client sees it, shortened."""
     text = plain_text(value)

@@ -25,8 +25,9 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common import describe as _words
-from splitbrain.checkers._common.register_columns import CAS, NotARegister, Registers
+from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.register_columns import NotARegister, Registers
+from splitbrain.checkers._common.register_kinds import CAS
 from splitbrain.checkers._common.values import FOUND_OUT, hashable
 from splitbrain.harness.history import FAIL, History
 from splitbrain.harness.verdict import Verdict
@@ -52,8 +53,8 @@ def by_name(initial: Mapping[Any, Any], names: Collection[Any]) -> dict[Any, Any
         if name not in names and number in names and number not in initial:
             name = number
         if name not in names:
-            known = _words.mistaken(name, names)
-            said = _words.value_text(name)
+            known = describe.mistaken(name, names)
+            said = describe.value_text(name)
             raise NotARegister(f"there is no key {said}{known}, though it is told what that held at first")
         found[name] = value
     return found
@@ -131,7 +132,7 @@ def provided(verdict: Verdict, initial: Mapping[int | str | None, Any]) -> Verdi
     details = verdict.details | {"initial": [[name, value] for name, value in initial.items()]}
     if verdict.valid not in ("valid", "allowed"):
         return msgspec.structs.replace(verdict, details=details)
-    values = {hashable(value): _words.value_text(value) for value in initial.values()}
+    values = {hashable(value): describe.value_text(value) for value in initial.values()}
     if len(values) == 1:
         [value] = values.values()
         provided = f"if it began with {value}, which was read before anybody wrote it"
@@ -139,7 +140,7 @@ def provided(verdict: Verdict, initial: Mapping[int | str | None, Any]) -> Verdi
         if verdict.valid == "allowed":  # which says at length what was
             summary = f"{verdict.summary} This is allowed {provided}."
         return msgspec.structs.replace(verdict, summary=summary, details=details | {"provided": provided})
-    began = [f"{name} with {_words.value_text(value)}" for name, value in initial.items()]
+    began = [f"{name} with {describe.value_text(value)}" for name, value in initial.items()]
     summary = (
         f"Not decided: nothing is wrong only if keys began with different values, {', '.join(began[:5])}"
         f"{', ...' if len(began) > 5 else ''}. If they did, say so with --initial."

@@ -18,13 +18,11 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain.checkers._common.register_kinds import CAS, READ, WRITE
 from splitbrain.checkers._common.values import hashable
 from splitbrain.harness.history import FAIL, NOTHING, OK, PAIR, PLAIN, History, Values
 
 FailedCas = Literal["dropped", "observed"]
-
-READ, WRITE, CAS, FAILED_CAS = range(4)
-"""Kinds of operations."""
 
 
 class Arrays(NamedTuple):
@@ -127,18 +125,18 @@ def _selected(
     history: History, values: Values, kind_of_f: NDArray[np.int8], counts_failed: bool
 ) -> Registers | None:
     """None if some of the values that count are no integers."""
-    from splitbrain.checkers.linearizability import _zones
+    from splitbrain.checkers._common import register_kernels  # Numba is slow to import
 
     operations = history.operations
     keys = len(history.keys)
-    selected = _zones.select(
+    selected = register_kernels.select(
         kind_of_f, operations.f, operations.outcome, operations.key, operations.invoke, operations.complete,
         values.kind, values.first, values.second, keys, counts_failed,
     )  # fmt: skip
     trouble, columns, total = selected[0], selected[1:8], selected[8]
-    if trouble == _zones.NO_PAIR:
+    if trouble == register_kernels.NO_PAIR:
         raise _no_pair(history, int(operations.invoke[columns[0][-1]]))
-    if trouble == _zones.OTHER_VALUE:
+    if trouble == register_kernels.OTHER_VALUE:
         return None
     return Registers(*columns, keys=keys, values=total, horizon=len(history))
 

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Protocol
 
+from splitbrain.checkers._common import describe
 from splitbrain.checkers.elle import _findings
 from splitbrain.checkers.elle._findings import NAMES
 from splitbrain.checkers.elle.cycles import Cycle, Step
@@ -52,7 +53,10 @@ class Case:
                 for transaction, edge, reason in zip(self.transactions, self.edges, self.reasons, strict=True)
             ]
         return Evidence(
-            summary=f"{self.type}: {self.summary}", operations=sorted(events - {-1}), details=details
+            kind=describe.slug(self.type),
+            summary=f"{self.type}: {self.summary}",
+            operations=sorted(events - {-1}),
+            details=details,
         )
 
 

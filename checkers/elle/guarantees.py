@@ -28,7 +28,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -44,14 +44,13 @@ from splitbrain.checkers.elle._guarantees import (
     WRITES_FOLLOW_READS,
     Demands,
 )
+from splitbrain.checkers.elle._history import History
+from splitbrain.checkers.elle._workloads import history_of
 from splitbrain.checkers.elle.cases import Case
 from splitbrain.checkers.elle.transactions import APPEND, READ, Transactions
 from splitbrain.checkers.elle.words import value_text
 from splitbrain.checkers.linearizability._zones import intern
 from splitbrain.harness.history import FAIL, INFO, OK
-
-if TYPE_CHECKING:
-    from splitbrain.checkers.elle.analysis import History
 
 Micros = NDArray[np.int64]
 
@@ -112,7 +111,6 @@ def across_keys(history: History, models: Collection[str]) -> tuple[dict[str, li
     """What breaks guarantees that no circle breaks, by what reads of several keys had to show; or why nobody
     knows whether anything does."""
     from splitbrain.checkers.elle import visibility
-    from splitbrain.checkers.elle.analysis import history_of
 
     model = stronger(models)
     transactions = history.transactions

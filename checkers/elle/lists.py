@@ -11,16 +11,18 @@ from typing import Any, ClassVar
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers.elle import _findings, _graph, _index, _list_views, _lists, cycles
+from splitbrain.checkers.elle import _findings, _graph, _list_views, _lists, cycles
 from splitbrain.checkers.elle._guarantees import Observed
 from splitbrain.checkers.elle._inference import Premises
+from splitbrain.checkers.elle._writes import appended_twice as appended_twice
+from splitbrain.checkers.elle._writes import index_writes
 from splitbrain.checkers.elle.cycles import Step
 from splitbrain.checkers.elle.graph import KIND_NAMES, Graph, with_order
 from splitbrain.checkers.elle.orders import Write, by_key
 from splitbrain.checkers.elle.seen import Seen
-from splitbrain.checkers.elle.transactions import READ, Transactions
+from splitbrain.checkers.elle.transactions import Transactions
 from splitbrain.checkers.elle.words import Names, Reason, order_reason, value_text
-from splitbrain.harness.history import FAIL, OK
+from splitbrain.harness.history import OK
 
 
 @dataclass(frozen=True)
@@ -45,18 +47,7 @@ class ListAppend:
     def of(cls, transactions: Transactions) -> ListAppend:
         """Raises BrokenHistory if an element is appended twice."""
         keys = len(transactions.keys)
-        of = transactions.writers.astype(np.int32)
-        reads = transactions.kind == READ
-        failed = transactions.outcome == FAIL
-        slots, first, second = _index.writes(
-            transactions.key,
-            transactions.value,
-            np.flatnonzero(~reads & ~failed[of]),
-            np.flatnonzero(~reads & failed[of]),
-        )
-        if second >= 0:
-            raise appended_twice(transactions, int(of[first]), int(of[second]), second)
-        previous, overwritten = _index.neighbours(transactions.begin, transactions.key, ~reads, keys)
+        of, reads, failed, slots, previous, overwritten = index_writes(transactions)
         lists = _lists.Lists(
             begin=transactions.begin,
             of=of,
@@ -145,19 +136,6 @@ class ListAppend:
     def graph(self, level: int) -> Graph:
         """All edges that hold at the level."""
         return with_order(self.dependencies, level, self.transactions, self.happened)
-
-
-def appended_twice(transactions: Transactions, one: int, other: int, micro: int) -> Exception:
-    key = transactions.keys[transactions.key[micro]]
-    value = transactions.name(int(transactions.value[micro]))
-    where = (
-        "twice" if one == other else f"here and on line {transactions.line(int(transactions.invoke[one]))}"
-    )
-    return transactions.broken(
-        int(transactions.invoke[other]),
-        f"{value} is written to key {key} {where}: every value must be written once, so that a read "
-        "identifies its write",
-    )
 
 
 @dataclass(frozen=True)

@@ -30,21 +30,20 @@ from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import combinations, pairwise
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.elle import _graph, cycles, witness
 from splitbrain.checkers.elle._graph import KINDS, LINK, RW, SERIALIZABLE, WW
+from splitbrain.checkers.elle._history import History
+from splitbrain.checkers.elle._history import Write as Write
 from splitbrain.checkers.elle.cases import Case, Explainer, of_cycle
 from splitbrain.checkers.elle.cycles import FAMILIES, Cycle, Step, type_of
 from splitbrain.checkers.elle.graph import LEVELS, Graph
 from splitbrain.checkers.elle.transactions import Transactions
 from splitbrain.checkers.elle.words import Names, Reason, value_text
-
-if TYPE_CHECKING:
-    from splitbrain.checkers.elle.analysis import History
 
 TRANSACTIONS_MAX = 5000
 WORK_MAX = 500_000
@@ -62,15 +61,6 @@ UNSEEN = "nobody saw the order of some writes"
 
 class TooLong(Exception):
     """Not all orders were tried: says why."""
-
-
-class Write(NamedTuple):
-    """A write of which nobody may have seen whether it came before others of its key."""
-
-    micro: int
-    transaction: int
-    readers: tuple[int, ...]
-    """Other transactions that read it."""
 
 
 def by_key(writes: dict[tuple[int, int], Write]) -> list[list[Write]]:

@@ -9,27 +9,24 @@ order is that each transaction gets a process of its own.
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import numpy as np
 
+from splitbrain.checkers.elle._analysis import Options, analyse_with
+from splitbrain.checkers.elle._decisions import DirectDecisions
+from splitbrain.checkers.elle._history import History
 from splitbrain.checkers.elle.cases import Case
-from splitbrain.checkers.elle.transactions import APPEND, READ, Transactions
+from splitbrain.checkers.elle.transactions import APPEND, READ, Transactions, Workload
 from splitbrain.checkers.elle.words import Names, transaction_text
-
-if TYPE_CHECKING:
-    from splitbrain.checkers.elle.analysis import History
 
 ANOMALY = "no-prefix"
 
 
 def find(history: History) -> tuple[dict[str, list[Case]], str]:
     """What breaks prefix consistency; and if that is nothing, why nobody knows, if nobody does."""
-    from splitbrain.checkers.elle.analysis import Options, analyse
-
-    lists = bool((history.transactions.kind == APPEND).any())
-    model = "strong-session-serializable"
-    found = analyse(_halves(history), "list-append" if lists else "rw-register", Options((model,), ()))
+    workload: Workload = "list-append" if (history.transactions.kind == APPEND).any() else "rw-register"
+    options = Options(("strong-session-serializable",), ())
+    found = analyse_with(DirectDecisions, _halves(history), workload, options)
     cases = [_case(history.transactions, found.cases[name][0]) for name in found.broken]
     return ({ANOMALY: cases} if cases else {}), "; ".join(found.doubts + found.unsure)
 

@@ -12,17 +12,17 @@ from typing import Any, ClassVar, Literal
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers.elle import _findings, _graph, _index, _inference, _registers, cycles
+from splitbrain.checkers.elle import _findings, _graph, _inference, _registers, cycles
 from splitbrain.checkers.elle._graph import CONSISTENT_VIEW, LINK, RW, SERIALIZABLE, WW
 from splitbrain.checkers.elle._guarantees import NOTHING, UNKNOWN, Observed
+from splitbrain.checkers.elle._writes import index_writes
 from splitbrain.checkers.elle.cycles import Step
 from splitbrain.checkers.elle.graph import KIND_NAMES, Graph, with_order
-from splitbrain.checkers.elle.lists import appended_twice
 from splitbrain.checkers.elle.orders import Write, by_key
 from splitbrain.checkers.elle.seen import Seen
-from splitbrain.checkers.elle.transactions import NIL, READ, Transactions
+from splitbrain.checkers.elle.transactions import NIL, Transactions
 from splitbrain.checkers.elle.words import Names, Reason, order_reason, value_text
-from splitbrain.harness.history import FAIL, OK
+from splitbrain.harness.history import OK
 
 ROUNDS_MAX = 300
 WORK_MAX = 10_000_000_000
@@ -67,18 +67,7 @@ class RwRegister:
     def of(cls, transactions: Transactions, infers: bool = True) -> RwRegister:
         """Raises BrokenHistory if a value is written twice."""
         keys = len(transactions.keys)
-        of = transactions.writers.astype(np.int32)
-        is_read = transactions.kind == READ
-        failed = transactions.outcome == FAIL
-        slots, first, second = _index.writes(
-            transactions.key,
-            transactions.value,
-            np.flatnonzero(~is_read & ~failed[of]),
-            np.flatnonzero(~is_read & failed[of]),
-        )
-        if second >= 0:
-            raise appended_twice(transactions, int(of[first]), int(of[second]), second)
-        previous, overwritten = _index.neighbours(transactions.begin, transactions.key, ~is_read, keys)
+        of, is_read, failed, slots, previous, overwritten = index_writes(transactions)
         registers = _registers.Registers(
             of=of,
             reads=is_read,

@@ -26,13 +26,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.elle import _graph, _inference, _visibility, cycles
 from splitbrain.checkers.elle._graph import KINDS, PROCESS, RW, WR, WW
+from splitbrain.checkers.elle._history import History
 from splitbrain.checkers.elle._inference import Chains, Writers
 from splitbrain.checkers.elle._visibility import NOTHING, Older
 from splitbrain.checkers.elle.cases import Case, Explainer, of_cycle
@@ -42,9 +43,6 @@ from splitbrain.checkers.elle.seen import Seen
 from splitbrain.checkers.elle.transactions import Transactions
 from splitbrain.checkers.elle.words import Names, Reason, value_text
 from splitbrain.checkers.linearizability._zones import intern
-
-if TYPE_CHECKING:
-    from splitbrain.checkers.elle.analysis import History
 
 WORK_MAX = 1_000_000_000
 """Transactions times chains: some seconds."""

@@ -13,20 +13,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.elle import _execution, _graph, _inference
 from splitbrain.checkers.elle._graph import KINDS, RW, SERIALIZABLE, WW
+from splitbrain.checkers.elle._history import History
 from splitbrain.checkers.elle._inference import Chains, Premises
 from splitbrain.checkers.elle.graph import Graph, with_order
 
-if TYPE_CHECKING:
-    from splitbrain.checkers.elle.analysis import History
-
-Settle = Callable[[NDArray[np.int64], "History", str, int], list[int] | None]
+Settle = Callable[[NDArray[np.int64], History, str, int], list[int] | None]
 """Puts a short history, of which the turns are given, into an order that explains it (`orders.settle`)."""
 
 TRIES = 5

@@ -20,8 +20,9 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common import describe as _words
-from splitbrain.checkers._common.register_columns import CAS, READ, WRITE, Registers
+from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.register_columns import Registers
+from splitbrain.checkers._common.register_kinds import CAS, READ, WRITE
 from splitbrain.checkers.linearizability._register_picture import register_picture
 from splitbrain.checkers.linearizability._strings import TwoPlaces
 from splitbrain.harness.history import FAIL, History, Op
@@ -86,7 +87,7 @@ class ByZones:
         named = sorted([*rows, *self.failed])
         details = {
             "kind": kind,
-            "operations": [_words.describe(self.history, row) for row in named],
+            "operations": [describe.describe(self.history, row) for row in named],
             **register_picture(
                 self.history,
                 rows,
@@ -98,8 +99,9 @@ class ByZones:
         if found == _zones.CONFLICT:
             details["blocks"] = [self._zone(*at[:2]), self._zone(*at[2:])]
         return Evidence(
+            kind=describe.slug(kind),
             summary=f"{kind}{where}: {summary}",
-            operations=_words.events(self.history, named),
+            operations=describe.events(self.history, named),
             accused=int(self.history.operations.invoke[guilty]),
             key=name,
             details=details,
@@ -150,20 +152,20 @@ class ByZones:
         }
 
     def _say(self, at: int) -> str:
-        said = _words.describe(self.history, int(self.columns.row[at]))
+        said = describe.describe(self.history, int(self.columns.row[at]))
         witness = self._witness(at)
         return said if witness == at else f"{said}, which happened, since {self._say(witness)}"
 
     def _observed(self, at: int) -> str:
         """The value that the operation read or expected."""
         if self.texts is not None:
-            return _words.value_text(self.texts[self.columns.observed[at]])
-        return _words.value_text(_observed(self.history, int(self.columns.row[at])))
+            return describe.value_text(self.texts[self.columns.observed[at]])
+        return describe.value_text(_observed(self.history, int(self.columns.row[at])))
 
     def _written(self, at: int) -> str:
         if self.texts is not None:
-            return _words.value_text(self.texts[self.columns.written[at]])
-        return _words.value_text(_new(self.history.ops[int(self.columns.start[at])]))
+            return describe.value_text(self.texts[self.columns.written[at]])
+        return describe.value_text(_new(self.history.ops[int(self.columns.start[at])]))
 
     # Each gives the kind of the violation, the sentence, and the operations that it names, the accused one
     # first.
@@ -175,17 +177,17 @@ class ByZones:
         failed = (operations.key == self.key) & (operations.outcome == FAIL)
         for row in np.flatnonzero(failed & (operations.invoke < self.columns.finish[reader])).tolist():
             op = self.history.ops[int(operations.invoke[row])]
-            if fs[row] not in ("read", "get") and _words.value_text(_new(op)) == value:
+            if fs[row] not in ("read", "get") and describe.value_text(_new(op)) == value:
                 self.failed.append(row)
                 said = f"{self._say(reader)}, a value that only a failed write had attempted: "
-                return "Read of a failed write", said + f"{_words.describe(self.history, row)}.", [reader]
+                return "Read of a failed write", said + f"{describe.describe(self.history, row)}.", [reader]
         written = [
             _new(self.history.ops[int(self.columns.start[one])]) for one in self.writers[self.writers >= 0]
         ]
         but = (
             ""
             if self.texts
-            else _words.mistaken(_observed(self.history, int(self.columns.row[reader])), written)
+            else describe.mistaken(_observed(self.history, int(self.columns.row[reader])), written)
         )
         return "Read from nowhere", f"{self._say(reader)}, and nobody ever wrote {value}{but}.", [reader]
 
@@ -332,25 +334,26 @@ class ByZones:
 def two_places(history: History, found: TwoPlaces) -> Evidence:
     """The words for a piece of a string that was seen at two places."""
     one, other = found.reads
-    piece = _words.value_text(history.ops[int(history.operations.invoke[found.makers[0]])].value)
-    first, second = (f"{_words.value_text(text) if text else 'nothing'}" for text in found.after)
+    piece = describe.value_text(history.ops[int(history.operations.invoke[found.makers[0]])].value)
+    first, second = (f"{describe.value_text(text) if text else 'nothing'}" for text in found.after)
     if one == other:
-        kind, said = "Appended twice", f"{_words.describe(history, one)}, which has {piece}"
+        kind, said = "Appended twice", f"{describe.describe(history, one)}, which has {piece}"
         said += f" both after {first} and after {second}"
     else:
         kind = "Two orders"
-        said = f"{_words.describe(history, one)}, which has {piece} after {first}; but "
-        said += f"{_words.describe(history, other)}, which has it after {second}"
+        said = f"{describe.describe(history, one)}, which has {piece} after {first}; but "
+        said += f"{describe.describe(history, other)}, which has it after {second}"
     name = history.keys[found.key]
     where = "" if name is None else f" on key {name}"
     rows = sorted({one, other, *found.makers})
     return Evidence(
+        kind=describe.slug(kind),
         summary=f"{kind}{where}: {said}.",
-        operations=_words.events(history, rows),
+        operations=describe.events(history, rows),
         key=name,
         details={
             "kind": kind,
-            "operations": [_words.describe(history, row) for row in rows],
+            "operations": [describe.describe(history, row) for row in rows],
             **register_picture(history, rows, None, f"{kind}: {said}."),
         },
     )
@@ -394,13 +397,14 @@ class ByVersions:
         name = self.history.keys[self.key]
         where = "" if name is None else f" on key {name}"
         return Evidence(
+            kind=describe.slug(kind),
             summary=f"{kind}{where}: {summary}",
-            operations=_words.events(self.history, rows),
+            operations=describe.events(self.history, rows),
             accused=int(self.history.operations.invoke[guilty]),
             key=name,
             details={
                 "kind": kind,
-                "operations": [*said, *map(partial(_words.describe, self.history), rows[len(shown) :])],
+                "operations": [*said, *map(partial(describe.describe, self.history), rows[len(shown) :])],
                 **register_picture(
                     self.history,
                     rows,
@@ -430,7 +434,9 @@ class ByVersions:
         return int(self.history.version[self.history.operations.complete[self.columns.row[at]]])
 
     def _say(self, at: int) -> str:
-        return f"{_words.describe(self.history, int(self.columns.row[at]))} with version {self._version(at)}"
+        return (
+            f"{describe.describe(self.history, int(self.columns.row[at]))} with version {self._version(at)}"
+        )
 
 
 def _new(op: Op) -> Any:

@@ -23,7 +23,7 @@ from collections.abc import Sequence
 from fractions import Fraction
 from typing import Any
 
-from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.decimals import plain
 from splitbrain.checkers._common.values import original
 from splitbrain.checkers.linearizability.models import IMPOSSIBLE, UNKNOWN, Call, Model
@@ -138,12 +138,12 @@ def _furthest(
 
 
 def _call_text(call: Call) -> str:
-    argument = "" if call.argument is None else f" {_words.value_text(call.argument)}"
+    argument = "" if call.argument is None else f" {describe.value_text(call.argument)}"
     if call.result is UNKNOWN:
         return f"{call.f}{argument} ?"
     if call.result is None or call.result == call.argument:
         return f"{call.f}{argument}" if argument else f"{call.f} -> nothing"
-    return f"{call.f}{argument} -> {_words.value_text(call.result)}"
+    return f"{call.f}{argument} -> {describe.value_text(call.result)}"
 
 
 def _state_text(state: Any) -> str:
@@ -152,4 +152,4 @@ def _state_text(state: Any) -> str:
         return "[" + ", ".join(map(_state_text, state)) + "]"
     if isinstance(state, frozenset):
         return "{" + ", ".join(sorted(map(_state_text, state))) + "}"
-    return _words.value_text(plain(state) if isinstance(state, Fraction) else state)
+    return describe.value_text(plain(state) if isinstance(state, Fraction) else state)

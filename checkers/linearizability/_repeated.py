@@ -12,8 +12,8 @@ from typing import Any
 
 import numpy as np
 
-from splitbrain.checkers._common import describe as _words
-from splitbrain.checkers._common.register_columns import CAS, READ, WRITE
+from splitbrain.checkers._common import describe
+from splitbrain.checkers._common.register_kinds import CAS, READ, WRITE
 from splitbrain.checkers.linearizability._register_picture import register_picture
 from splitbrain.checkers.linearizability._search import Ints, Problem
 from splitbrain.harness.history import History
@@ -53,26 +53,27 @@ def evidence(history: History, key: int, rows: Ints, found: Stale, initial: Any)
     read, replaced = int(rows[found.read]), int(rows[found.replaced])
     operations, time = history.operations, history.time
     gap = (time[operations.invoke[read]] - time[operations.complete[replaced]]) / 1e9
-    shown = _words.value_text(history.results(operations.take(np.array([read])))[0])
-    summary = f"{_words.describe(history, read)}, but {gap:.3f} s before that began, "
-    summary += f"{_words.describe(history, replaced)}. "
+    shown = describe.value_text(history.results(operations.take(np.array([read])))[0])
+    summary = f"{describe.describe(history, read)}, but {gap:.3f} s before that began, "
+    summary += f"{describe.describe(history, replaced)}. "
     named = [replaced, read]
     if found.writer >= 0:
         writer = int(rows[found.writer])
         named = [writer, *named]
-        summary += f"And {shown} is the older value: {_words.describe(history, writer)}."
+        summary += f"And {shown} is the older value: {describe.describe(history, writer)}."
     else:
         summary += f"And {shown} is the initial value."
     name = history.keys[key]
     where = "" if name is None else f" on key {name}"
     return Evidence(
+        kind=describe.slug(KIND),
         summary=f"{KIND}{where}: {summary}",
-        operations=_words.events(history, named),
+        operations=describe.events(history, named),
         accused=int(operations.invoke[read]),
         key=name,
         details={
             "kind": KIND,
-            "operations": [_words.describe(history, row) for row in named],
+            "operations": [describe.describe(history, row) for row in named],
             **register_picture(
                 history,
                 named,

@@ -32,7 +32,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.register_columns import CAS, READ, WRITE, Registers
+from splitbrain.checkers._common.register_columns import Registers
+from splitbrain.checkers._common.register_kinds import CAS, READ, WRITE
 from splitbrain.harness.history import INFO, History
 
 CHOICES_MAX = 256

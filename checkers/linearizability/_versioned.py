@@ -30,7 +30,8 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.register_columns import CAS, READ, WRITE, Arrays, Registers
+from splitbrain.checkers._common.register_columns import Arrays, Registers
+from splitbrain.checkers._common.register_kinds import CAS, READ, WRITE
 from splitbrain.harness.history import History
 from splitbrain.harness.kernels.cache import njit
 

@@ -44,8 +44,8 @@ from collections.abc import Sequence
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common.register_columns import CAS, FAILED_CAS, READ, WRITE, Registers
-from splitbrain.harness.history import FAIL, NOTHING, OK, OTHER, PAIR, PLAIN
+from splitbrain.checkers._common.register_columns import Registers
+from splitbrain.checkers._common.register_kinds import CAS, FAILED_CAS, READ, WRITE
 from splitbrain.harness.kernels.cache import njit
 
 SOUND, PHANTOM, TWO_SUCCESSORS, CYCLE, ORDER, CONFLICT = range(6)
@@ -56,8 +56,6 @@ CYCLE: [cas]: each value of the chain was made from a later one;
 ORDER: [finished, started]: the first finished before the second started, but comes after it;
 CONFLICT: [f(A), s(A), f(B), s(B)]: operations of two blocks, each of which must come before the other."""
 
-FINE, NO_PAIR, OTHER_VALUE = range(3)
-"""What `select` says: a cas without two values; values that are no integers."""
 
 Bytes = NDArray[np.int8]
 Shorts = NDArray[np.int32]
@@ -89,77 +87,6 @@ def intern(key: NDArray[np.int32], value: NDArray[np.int64]) -> NDArray[np.int64
             count += 1
         ids[i] = slots[slot]
     return ids
-
-
-@njit(cache=True, nogil=True)
-def select(
-    kind_of_f: Bytes,
-    f: Shorts,
-    outcome: Bytes,
-    key: Shorts,
-    invoke: Ints,
-    complete: Ints,
-    value_kind: Bytes,
-    first: Ints,
-    second: Ints,
-    keys: int,
-    failed_cas: bool,
-) -> tuple[int, Ints, Bytes, Shorts, Ints, Ints, Ints, Ints, int]:
-    """The columns of `Registers` up to `finish`, and the number of values; before them, what is wrong with
-    the last operation of `row`, if anything. Values as in `history.Values`."""
-    count = len(f)
-    row, key_of = np.empty(count, np.int64), np.empty(count, np.int32)
-    kind = np.empty(count, np.int8)
-    observed, written = np.full(count, -1, np.int64), np.full(count, -1, np.int64)
-    start, finish = np.empty(count, np.int64), np.empty(count, np.int64)
-    capacity = 16
-    while capacity < 3 * count:
-        capacity *= 2
-    slots = np.full(capacity, -1, np.int32)  # id
-    value_of = np.empty(2 * count + keys, np.int64)
-    in_key = np.empty(2 * count + keys, np.int32)
-    total, size, trouble = keys, 0, FINE
-    for i in range(count):
-        what = kind_of_f[f[i]]
-        if outcome[i] == FAIL and what == CAS and failed_cas:
-            what = FAILED_CAS
-        elif outcome[i] == FAIL or (what == READ and outcome[i] != OK):
-            continue
-        # A read's value is in its completion, a write's in its invocation: completions may repeat it, but
-        # need not.
-        event = complete[i] if what == READ else invoke[i]
-        row[size], kind[size], key_of[size] = i, what, key[i]
-        start[size] = invoke[i]
-        finish[size] = complete[i] if outcome[i] == OK or outcome[i] == FAIL else len(first)
-        size += 1
-        if value_kind[event] != (PAIR if what >= CAS else PLAIN):
-            trouble = OTHER_VALUE if what < CAS or value_kind[event] == OTHER else NO_PAIR
-            break
-        for half in range(2 if what == CAS else 1):
-            value = second[event] if half else first[event]
-            id_ = key[i]
-            if value != NOTHING:
-                # Neighbours stay neighbours: values mostly count upwards, and memory is read in order.
-                mixed = np.uint64(value) + (np.uint64(value) >> np.uint64(14)) * np.uint64(0x9E3779B97F4A7C15)
-                # Keys that share a value part at the second probe. An odd stride reaches every slot.
-                scattered = (np.uint64(key[i]) + (mixed >> np.uint64(14))) * np.uint64(0xBF58476D1CE4E5B9)
-                stride = np.int64(scattered >> np.uint64(32)) | 1
-                slot = np.int64(mixed & np.uint64(capacity - 1))
-                while slots[slot] >= 0 and (value_of[slots[slot]] != value or in_key[slots[slot]] != key[i]):
-                    slot = (slot + stride) & (capacity - 1)
-                if slots[slot] < 0:
-                    slots[slot] = total
-                    value_of[total], in_key[total] = value, key[i]
-                    total += 1
-                id_ = slots[slot]
-            if half or what == WRITE:
-                written[size - 1] = id_
-            else:
-                observed[size - 1] = id_
-    return (
-        trouble, row[:size], kind[:size], key_of[:size], observed[:size], written[:size], start[:size],
-        finish[:size], total,
-    )  # fmt: skip
 
 
 @njit(cache=True, nogil=True)

@@ -46,7 +46,7 @@ import msgspec
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.initial_values import by_name, others, provided, shown, told
 from splitbrain.checkers._common.register_columns import FailedCas, NotARegister, Registers, registers
 from splitbrain.checkers._common.values import FOUND_OUT
@@ -378,7 +378,7 @@ class _Keys:
         elif result.verdict != "linearizable":
             why = f"{result.verdict} after {result.configurations} configurations"
             if result.stuck >= 0:
-                said = _words.describe(self.history, int(one.rows[result.stuck]))
+                said = describe.describe(self.history, int(one.rows[result.stuck]))
                 why += f", at completion {result.passed + 1} of {result.completions}: {said}"
             self.undecided[str(self.history.keys[one.key])] = why
 
@@ -540,21 +540,22 @@ def _search_evidence(history: History, one: _Object, problem: Problem, stuck_at:
     where = "" if name is None else f" on key {name}"
     shown = involved[-OPERATIONS_MAX:]
     since = "" if part.from_start else ", whatever the value was before"
-    why = f"{_words.describe(history, stuck)} fits in no order{before}{since}."
+    why = f"{describe.describe(history, stuck)} fits in no order{before}{since}."
     if one.table is None:
         drawn = register_picture(history, shown, stuck, from_start=part.from_start, initial=one.initial)
     else:
         made = picture(history, one.table.model, shown, why)
         drawn = {} if made is None else {"picture": made}
     return Evidence(
+        kind="no-order",
         summary=f"No order explains it{where}: {why}",
-        operations=_words.events(history, shown),
+        operations=describe.events(history, shown),
         accused=int(history.operations.invoke[stuck]),
         key=name,
         details={
             "kind": "no order",
-            "stuck": _words.describe(history, stuck),
-            "operations": [_words.describe(history, row) for row in shown],
+            "stuck": describe.describe(history, stuck),
+            "operations": [describe.describe(history, row) for row in shown],
             "operations not shown": len(involved) - len(shown),
             **(drawn if len(shown) == len(involved) else {}),
         },

@@ -49,7 +49,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from typing import Any, Final, Protocol
 
-from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.values import hashable, original
 from splitbrain.harness.history import Op
 from splitbrain.harness.verdict import Violation
@@ -252,7 +252,7 @@ class RegisterFollower:
             self._keys[op.key] = None
             return
         if value in key.versions or value == made_from:
-            self._give_up(op, f"{_words.value_text(op.value)} is written again while it can still be read")
+            self._give_up(op, f"{describe.value_text(op.value)} is written again while it can still be read")
             return
         version = _Version(value, op.index, made_from)
         key.versions[value] = version
@@ -337,14 +337,14 @@ class RegisterFollower:
 
 
 def _value(version: _Version) -> str:
-    return "the initial value" if version.value is None else _words.value_text(original(version.value))
+    return "the initial value" if version.value is None else describe.value_text(original(version.value))
 
 
 def _from_nowhere(op: Op, value: Any) -> Violation:
     return _violation(
         op,
         "read from nowhere",
-        f"nobody had written {_words.value_text(original(value))}, or it was overwritten long before",
+        f"nobody had written {describe.value_text(original(value))}, or it was overwritten long before",
     )
 
 

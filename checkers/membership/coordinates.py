@@ -140,6 +140,7 @@ def _pairs(history: History) -> Iterator[_Pair]:
 
 def _evidence(one: _Pair) -> Evidence:
     return Evidence(
+        kind="coordinates",
         summary=(
             f"{one.observer} believed at {one.end_ns / 1e9:.3f} s that {one.target} is "
             f"{one.estimate * 1e3:.3g} ms away; it was {one.measured * 1e3:.3g} ms."

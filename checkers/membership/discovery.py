@@ -174,7 +174,9 @@ class _Check:
         events = sorted({op.index for op in (look.begin, look.end, *others)})
         summary = f"At {look.end.time / 1e9:.3f} s {look.node} {said}."
         details: dict[str, Any] = {"kind": kind, "node": look.node}
-        self.evidence.append(Evidence(summary=summary, operations=events, details=details))
+        self.evidence.append(
+            Evidence(kind=describe.slug(kind), summary=summary, operations=events, details=details)
+        )
 
 
 def _text(name: Any) -> str:

@@ -31,6 +31,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from splitbrain.checkers._common import describe
 from splitbrain.checkers.membership._instances import Instance, instances, node_of
 from splitbrain.checkers.membership._membership import Membership, Stretch
 from splitbrain.harness.history import History, Op
@@ -203,7 +204,9 @@ class _Check:
         events = sorted({asked.index, answered.index, *(one.begun.index for one in others)})
         summary = f"At {answered.time / 1e9:.3f} s {asked.node} {said}."
         details: dict[str, Any] = {"kind": kind, "node": asked.node}
-        self.evidence.append(Evidence(summary=summary, operations=events, details=details))
+        self.evidence.append(
+            Evidence(kind=describe.slug(kind), summary=summary, operations=events, details=details)
+        )
 
 
 def _any(runs: Callable[[Instance], bool | None], those: Sequence[Instance]) -> bool | None:

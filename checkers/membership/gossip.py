@@ -40,6 +40,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from splitbrain.checkers._common import describe
 from splitbrain.checkers.membership._membership import SEEN_ALIVE, Departure, Membership, Sample, Stretch
 from splitbrain.harness.faults.timeline import FAULTS, OBSERVATIONS, last_heal_ns
 from splitbrain.harness.history import History
@@ -327,7 +328,9 @@ class _Findings:
 
     def add(self, kind: str, said: str, events: list[int], observer: str, target: str) -> None:
         details: dict[str, Any] = {"kind": kind, "observer": observer, "target": target}
-        self.evidence.append(Evidence(summary=said, operations=events, details=details))
+        self.evidence.append(
+            Evidence(kind=describe.slug(kind), summary=said, operations=events, details=details)
+        )
 
 
 def _ns(seconds: float) -> int:

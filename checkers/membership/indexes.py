@@ -27,7 +27,7 @@ from typing import Any
 
 import numpy as np
 
-from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.monotonic import went_back
 from splitbrain.checkers.versions.servers import Lives
 from splitbrain.harness.history import OK, History
@@ -111,11 +111,12 @@ class _Answers:
     def _evidence(self, kind: str, what: str, *rows: int) -> Evidence:
         key = self.history.keys[int(self.history.operations.key[rows[0]])]
         said = ", and then ".join(
-            f"{_words.describe(self.history, row)} at index {self.index[row]}" for row in rows
+            f"{describe.describe(self.history, row)} at index {self.index[row]}" for row in rows
         )
         return Evidence(
+            kind=describe.slug(kind),
             summary=f"{what}{'' if key is None else f' on key {key}'}: {said}.",
-            operations=_words.events(self.history, list(rows)),
+            operations=describe.events(self.history, list(rows)),
             key=key,
             details={"kind": kind},
         )

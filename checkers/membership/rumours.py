@@ -225,7 +225,9 @@ class _Check:
         events = sorted({op.index for op in (look.begin, look.end, *others)})
         details: dict[str, Any] = {"kind": kind, "node": look.node}
         summary = f"At {_at(look.end)} {look.node} {said}."
-        self.evidence.append(Evidence(summary=summary, operations=events, details=details))
+        self.evidence.append(
+            Evidence(kind=describe.slug(kind), summary=summary, operations=events, details=details)
+        )
 
 
 def _text(name: Any) -> str:

@@ -19,7 +19,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common.register_columns import Arrays
-from splitbrain.checkers.versions._versions import Order, Versions
+from splitbrain.checkers.versions._columns import Order
+from splitbrain.checkers.versions._versions import Versions
 from splitbrain.harness.kernels.cache import njit
 
 CYCLE_STARTS_MAX = 200

@@ -6,7 +6,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common.register_columns import Arrays
-from splitbrain.checkers.versions._versions import Order
+from splitbrain.checkers.versions._columns import Order
 from splitbrain.harness.kernels.cache import njit
 
 LAST_NUMBER = np.iinfo(np.int64).max

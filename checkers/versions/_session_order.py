@@ -13,7 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers._common.register_columns import Arrays
-from splitbrain.checkers.versions._seen import Seen
+from splitbrain.checkers.versions._columns import Seen
 from splitbrain.harness.kernels.cache import njit
 
 RYW, MR, MW, WFR, PREFIX = range(5)

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal
 
 import numpy as np
 from numpy.typing import NDArray
@@ -29,21 +29,11 @@ from numpy.typing import NDArray
 from splitbrain.checkers._common.initial_values import shown, told
 from splitbrain.checkers._common.register_columns import Registers, registers
 from splitbrain.checkers._common.values import FOUND_OUT
+from splitbrain.checkers.versions._columns import Order
 from splitbrain.harness.history import OK, History
 
 Writes = Literal["linearizable", "unordered"]
 """Whether rule 2 holds. If not, numbers and cas alone order versions; the initial one is always first."""
-
-
-class Order(NamedTuple):
-    """What kernels take of `Versions`."""
-
-    repeated: NDArray[np.bool_]
-    key: NDArray[np.int64]
-    writer: NDArray[np.int64]
-    since: NDArray[np.int64]
-    by: NDArray[np.int64]
-    number: NDArray[np.int64]
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +65,7 @@ class Versions:
     """The least number of a version that overwrote it; a very great one if there is none."""
     maybe_over: NDArray[np.int64]
     found_out: Mapping[int | str | None, Any]
-    """By the keys' names, what was there at first and nobody told: see `_beginnings.provided`."""
+    """By the keys' names, what was there at first and nobody told: see `initial_values.provided`."""
 
     @property
     def horizon(self) -> int:

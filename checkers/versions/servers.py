@@ -30,10 +30,11 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.initial_values import provided
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers.versions._explain import Words
-from splitbrain.checkers.versions._seen import Seen
+from splitbrain.checkers.versions._seen import find_regressions, seen_by
 from splitbrain.checkers.versions._versions import Versions, versions
 from splitbrain.harness.faults.timeline import Restarts
 from splitbrain.harness.history import OK, History
@@ -70,8 +71,8 @@ class Servers:
         life, names = lives(known, self.nodes)
         if not len(names):
             return self._unknown("There is nothing to judge: no operation says which node it talked to.")
-        seen = Seen.by(life, known)
-        earlier, same, judged = seen.pairs(known, one_sequence=self.one_sequence)
+        seen = seen_by(life, known)
+        earlier, same, judged = find_regressions(seen, known, one_sequence=self.one_sequence)
         back = np.flatnonzero(earlier[_MONOTONIC] >= 0)
         torn = np.flatnonzero((earlier[_PREFIX] >= 0) & (earlier[_MONOTONIC] < 0))
         finding = _Finding(known, [names[one] for one in life.tolist()])
@@ -196,6 +197,7 @@ class _Finding:
         version = int(self.known.registers.observed[at])
         operations = words.with_writers(operations, at)
         return Evidence(
+            kind=describe.slug(kind),
             summary=f"{node} broke {kind}{words.where(version)}: {said}.",
             operations=words.events(operations),
             accused=words.begun(at),

@@ -43,10 +43,11 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
+from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.initial_values import provided
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers.versions._explain import Words
-from splitbrain.checkers.versions._seen import Seen, ids
+from splitbrain.checkers.versions._seen import find_regressions, ids, seen_by
 from splitbrain.checkers.versions._versions import Versions, Writes, misnumbered, versions
 from splitbrain.harness.history import OK, History
 from splitbrain.harness.verdict import Evidence, Validity, Verdict, worst
@@ -117,13 +118,13 @@ class _Check:
         self.words = Words(known)
         process = known.history.operations.process[known.registers.row]
         self.session = np.unique(process, return_inverse=True)[1].astype(np.int64)
-        self.seen = Seen.by(self.session, known)
+        self.seen = seen_by(self.session, known)
         self.broken: dict[str, int] = {}
         self.evidence: dict[str, list[Evidence]] = {}
         self.doubts: list[str] = []
 
     def verdict(self) -> Verdict:
-        earlier, same, judged = self.seen.pairs(self.known, one_sequence=False)
+        earlier, same, judged = find_regressions(self.seen, self.known, one_sequence=False)
         for code, name in enumerate(SINGLE):
             behind = np.flatnonzero(earlier[code] >= 0)
             self.broken[name] = len(behind)
@@ -310,6 +311,7 @@ class _Check:
         words = self.words
         operations = words.with_writers(operations, accused)
         return Evidence(
+            kind=describe.slug(kind),
             summary=f"{kind.capitalize()}{words.where(version)}: {said}.",
             operations=words.events(operations),
             accused=words.begun(accused),

@@ -30,7 +30,8 @@ from numpy.typing import NDArray
 
 from splitbrain.checkers._common.initial_values import provided
 from splitbrain.checkers._common.quantiles import quantiles
-from splitbrain.checkers._common.register_columns import READ, NotARegister
+from splitbrain.checkers._common.register_columns import NotARegister
+from splitbrain.checkers._common.register_kinds import READ
 from splitbrain.checkers.versions._explain import Words
 from splitbrain.checkers.versions._versions import Versions, versions
 from splitbrain.harness.history import History
@@ -154,6 +155,7 @@ def _evidence(known: Versions, measured: _Measured, at: int) -> Evidence:
     witness = words.witness(successor)
     seconds, behind = float(measured.seconds_least[at]), int(measured.versions_least[at])
     return Evidence(
+        kind="stale-read",
         summary=(
             f"Stale read{words.where(version)}: {words.say(read)}, at least {seconds:.3f} s and {behind} "
             f"versions after that was overwritten: {words.say(witness)}."

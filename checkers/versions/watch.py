@@ -40,7 +40,7 @@ from splitbrain.checkers._common import describe
 from splitbrain.checkers._common.quantiles import quantiles
 from splitbrain.checkers._common.register_columns import NotARegister
 from splitbrain.checkers.versions._explain import Words
-from splitbrain.checkers.versions._seen import Seen
+from splitbrain.checkers.versions._seen import find_regressions, seen_by
 from splitbrain.checkers.versions._versions import Versions, misnumbered, versions
 from splitbrain.checkers.versions.servers import lives
 from splitbrain.harness.faults.timeline import conditions
@@ -283,7 +283,7 @@ class _Check:
             life = np.zeros(len(columns.row), np.int64)
         else:
             life, _ = lives(known, self.checker.nodes)
-        earlier, same, _ = Seen.by(life, known).pairs(known, one_sequence=False)
+        earlier, same, _ = find_regressions(seen_by(life, known), known, one_sequence=False)
         for code in (0, 1) if self.checker.fresh else (1,):
             for at in np.flatnonzero(earlier[code] >= 0).tolist():
                 before, again = int(earlier[code, at]), int(same[at]) if code else -1
@@ -326,6 +326,7 @@ class _Check:
         key = self.history.keys[int(self.history.operations.key[row])]
         where = "" if key is None else f" on key {key}"
         return Evidence(
+            kind=describe.slug(kind),
             summary=f"{kind.capitalize()}{where}: {said}.",
             operations=describe.events(self.history, [row, *rows]),
             key=key,
@@ -335,6 +336,7 @@ class _Check:
     def _about(self, kind: str, version: int, said: str, operations: list[int]) -> Evidence:
         words = self.words
         return Evidence(
+            kind=describe.slug(kind),
             summary=f"{kind.capitalize()}{words.where(version)}: {said}.",
             operations=words.events(operations),
             key=words.key(version),

@@ -107,13 +107,7 @@ def _completion(invocation: Op, latency: int, outcome: OpType) -> Op:
 
 def quick(source: Source, *, concurrency: int = 3, seed: int = 45100, limit: int = 1_000_000) -> list[Op]:
     """Every operation succeeds in no time."""
-    return simulate(
-        source,
-        lambda invocation: _completion(invocation, 0, "ok"),
-        concurrency=concurrency,
-        seed=seed,
-        limit=limit,
-    )
+    return perfect(source, latency=0, concurrency=concurrency, seed=seed, limit=limit)
 
 
 def perfect(

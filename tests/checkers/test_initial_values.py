@@ -86,7 +86,7 @@ def test_a_write_that_failed_later_says_nothing_of_what_was_read_before(recorded
         (3, 1, "fail", "write", 3),
     )
     assert "if it began with 3" in Linearizable(initial=FOUND_OUT).check(history).summary
-    assert "nobody ever wrote 3" in Linearizable().check(history).summary
+    assert [one.kind for one in Linearizable().check(history).evidence] == ["read-from-nowhere"]
 
 
 @EXHAUSTIVE
@@ -190,6 +190,8 @@ def test_sets_and_counters_may_begin_with_something(model: str, initial: Any, ke
 
 def test_what_a_set_held_at_first_and_lost_is_told() -> None:
     history = done((0, "add", 2), (0, "read", [2]))
+    for model in ("set-full", "set-final"):
+        assert [one.kind for one in judged(model, history, [1]).evidence] == ["lost"]
     assert judged("set-full", history, [1]).summary.startswith("Lost: 1 was there at first, and is missing")
     assert judged("set-final", history, [1]).summary.startswith("Lost: 1 was there at first, and the last")
 

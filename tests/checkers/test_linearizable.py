@@ -18,7 +18,7 @@ Recorded = Callable[..., History]
 def invalid(history: History, kind: str, model: str = "cas-register") -> Verdict:
     verdict = Linearizable(model=model).check(history)
     assert verdict.valid == "invalid"
-    assert verdict.evidence[0].details["kind"] == kind, verdict.summary
+    assert verdict.evidence[0].kind == kind, verdict.summary
     return verdict
 
 
@@ -49,7 +49,7 @@ def test_a_stale_read_is_called_one_with_who_where_and_when(recorded: Recorded) 
         (0.6, 1, "invoke", "read", None, "x", "n1"),
         (0.7, 1, "ok", "read", 7, "x", "n1"),
     )
-    verdict = invalid(history, "Stale read")
+    verdict = invalid(history, "stale-read")
     assert verdict.evidence[0].summary == (
         "Stale read on key x: process 5 on n3 read 4 (0.400 s to 0.500 s), but 0.100 s before that began, "
         "process 1 on n1 wrote 7 (0.200 s to 0.300 s). And 4 is the older value: process 3 on n2 wrote 4 "
@@ -68,7 +68,7 @@ def test_a_write_that_nobody_ever_read_while_older_values_were_is_lost(recorded:
         (4, 0, "invoke", "read"),
         (5, 0, "ok", "read", 4),
     )
-    assert "nobody ever read 7" in invalid(history, "Lost write").summary
+    assert "nobody ever read 7" in invalid(history, "lost-write").summary
 
 
 def test_the_initial_value_read_after_a_write_is_stale(recorded: Recorded) -> None:
@@ -80,7 +80,7 @@ def test_the_initial_value_read_after_a_write_is_stale(recorded: Recorded) -> No
         (4, 1, "invoke", "read"),
         (5, 1, "ok", "read", 4),
     )
-    assert "nothing is the initial value" in invalid(history, "Stale read").summary
+    assert "nothing is the initial value" in invalid(history, "stale-read").summary
 
 
 def test_two_cas_of_one_value_are_a_lost_update(recorded: Recorded) -> None:
@@ -92,7 +92,7 @@ def test_two_cas_of_one_value_are_a_lost_update(recorded: Recorded) -> None:
         (4, 0, "ok", "cas", [1, 2]),
         (5, 1, "ok", "cas", [1, 3]),
     )
-    assert invalid(history, "Lost update").evidence[0].operations == [0, 1, 2, 3, 4, 5]
+    assert invalid(history, "lost-update").evidence[0].operations == [0, 1, 2, 3, 4, 5]
 
 
 def test_a_value_read_after_a_cas_had_replaced_it_is_stale(recorded: Recorded) -> None:
@@ -104,12 +104,12 @@ def test_a_value_read_after_a_cas_had_replaced_it_is_stale(recorded: Recorded) -
         (4, 1, "invoke", "read"),
         (5, 1, "ok", "read", 1),
     )
-    assert "process 0 replaced 1 by 2 (2.000 s to 3.000 s)" in invalid(history, "Stale read").summary
+    assert "process 0 replaced 1 by 2 (2.000 s to 3.000 s)" in invalid(history, "stale-read").summary
 
 
 def test_a_value_that_nobody_wrote_comes_from_nowhere(recorded: Recorded) -> None:
     history = recorded((0, 0, "invoke", "read"), (1, 0, "ok", "read", 9))
-    assert "nobody ever wrote 9" in invalid(history, "Read from nowhere").summary
+    assert "nobody ever wrote 9" in invalid(history, "read-from-nowhere").summary
 
 
 def test_a_value_that_only_a_failed_write_wrote_is_named_so(recorded: Recorded) -> None:
@@ -119,7 +119,7 @@ def test_a_value_that_only_a_failed_write_wrote_is_named_so(recorded: Recorded) 
         (2, 0, "invoke", "read"),
         (3, 0, "ok", "read", 9),
     )
-    assert "tried to write 9" in invalid(history, "Read of a failed write").summary
+    assert "tried to write 9" in invalid(history, "read-of-a-failed-write").summary
 
 
 def test_a_value_read_before_it_was_written_comes_from_the_future(recorded: Recorded) -> None:
@@ -129,7 +129,7 @@ def test_a_value_read_before_it_was_written_comes_from_the_future(recorded: Reco
         (2, 0, "invoke", "write", 9),
         (3, 0, "ok", "write", 9),
     )
-    invalid(history, "Read from the future")
+    invalid(history, "read-from-the-future")
 
 
 def test_a_crashed_write_may_take_effect_late_or_never(recorded: Recorded) -> None:
@@ -153,7 +153,7 @@ def test_a_crashed_write_that_was_seen_stays(recorded: Recorded) -> None:
         (4, 1, "invoke", "read"),
         (5, 1, "ok", "read"),
     )
-    assert "outcome unknown" in invalid(undone, "Stale read").evidence[0].details["operations"][0]
+    assert "outcome unknown" in invalid(undone, "stale-read").evidence[0].details["operations"][0]
 
 
 @pytest.mark.parametrize(("failed_cas", "valid"), [("dropped", "valid"), ("observed", "invalid")])
@@ -187,7 +187,7 @@ def test_a_read_of_a_value_that_was_written_often_is_stale_if_all_of_its_writers
 ) -> None:
     rows = alternating()
     rows[-1] = (19.3, 1, "ok", "read", 0)
-    verdict = invalid(recorded(*rows), "Stale read")
+    verdict = invalid(recorded(*rows), "stale-read")
     assert "process 1 read 0 (19.200 s to 19.300 s), but 0.100 s before that began, " in verdict.summary
     assert ". And 0 is the older value: process 0 wrote 0 (18.000 s to 18.100 s)." in verdict.summary
 
@@ -199,7 +199,7 @@ def test_a_read_of_nothing_is_stale_once_something_was_written_though_it_is_dele
     rows: list[tuple[object, ...]] = []
     for i, (f, asked, answered) in enumerate(steps):
         rows += [(i, 0, "invoke", f, asked), (i + 0.5, 0, "ok", f, answered)]
-    verdict = invalid(recorded(*rows), "Stale read")
+    verdict = invalid(recorded(*rows), "stale-read")
     assert "process 0 read nothing (1.000 s to 1.500 s), but 0.500 s before that began" in verdict.summary
     assert "nothing is the initial value" in verdict.summary
 
@@ -212,7 +212,7 @@ def test_values_that_repeat_are_searched_and_the_evidence_is_small(recorded: Rec
     rows += [(21.2, 0, "ok", "write", 0), (21.3, 2, "ok", "write", 1)]
     for i, value in enumerate((0, 1, 0)):
         rows += [(22 + i, 1, "invoke", "read"), (22.5 + i, 1, "ok", "read", value)]
-    verdict = invalid(recorded(*rows), "no order")
+    verdict = invalid(recorded(*rows), "no-order")
     assert "fits in no order" in verdict.summary
     # Reads that only agree with the writes are dropped.
     operations = verdict.evidence[0].details["operations"]

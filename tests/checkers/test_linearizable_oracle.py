@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 import numpy as np
-from hypothesis import given
+from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from splitbrain.checkers._common import describe
@@ -131,8 +131,8 @@ def test_the_order_that_versions_give_agrees_with_every_order(choices: Choices, 
     history = Simulated(unique=unique, cas=True, versions=True).history(choices)
     columns = registers(history, "dropped")
     versions = versions_of(history, columns)
-    if versions is not None and len(columns.row) and versions[0][0] < UNDECIDED:
-        agree(history, oracle=versioned_are_linearizable)
+    assume(versions is not None and len(columns.row) and versions[0][0] < UNDECIDED)
+    agree(history, oracle=versioned_are_linearizable)
 
 
 @EXHAUSTIVE

@@ -41,7 +41,7 @@ def judged(recorded: Recorded, model: str, *operations: Rows) -> Verdict:
 def found(recorded: Recorded, model: str, kind: str, *operations: Rows) -> Verdict:
     verdict = judged(recorded, model, *operations)
     assert verdict.valid == "invalid"
-    assert verdict.evidence[0].details["kind"] == kind, verdict.summary
+    assert verdict.evidence[0].kind == kind, verdict.summary
     return verdict
 
 
@@ -55,7 +55,7 @@ def fine(recorded: Recorded, model: str, *operations: Rows) -> None:
 
 def test_a_dequeue_before_the_enqueue_is_from_the_future(recorded: Recorded) -> None:
     verdict = found(
-        recorded, "queue", "From the future", op(0, 0, "dequeue", None, 5), op(1, 1, "enqueue", 5)
+        recorded, "queue", "from-the-future", op(0, 0, "dequeue", None, 5), op(1, 1, "enqueue", 5)
     )
     assert verdict.evidence[0].summary == (
         "From the future: process 0 dequeued 5 (0.000 s to 0.500 s) before it was put in: process 1 enqueued "
@@ -69,7 +69,7 @@ def test_a_queue_that_lets_one_overtake_another_is_out_of_order(recorded: Record
     verdict = found(
         recorded,
         "queue",
-        "Out of order",
+        "out-of-order",
         first,
         second,
         op(2, 0, "dequeue", None, 2),
@@ -82,35 +82,35 @@ def test_a_queue_that_lets_one_overtake_another_is_out_of_order(recorded: Record
 
 def test_an_element_that_stays_while_later_ones_leave_is_lost(recorded: Recorded) -> None:
     rows = [op(0, 0, "enqueue", 1), op(1, 0, "enqueue", 2), op(3, 0, "dequeue", None, 2)]
-    verdict = found(recorded, "queue", "Lost element", *rows)
+    verdict = found(recorded, "queue", "lost-element", *rows)
     assert "nobody took 1 (process 0 enqueued 1 (0.000 s to 0.500 s))" in verdict.summary
     fine(recorded, "queue", *rows, crash(2, 3, "dequeue"))
-    found(recorded, "queue", "Lost element", *rows, crash(4, 3, "dequeue"))
+    found(recorded, "queue", "lost-element", *rows, crash(4, 3, "dequeue"))
 
 
 def test_crashed_dequeues_take_one_each(recorded: Recorded) -> None:
     rows = [op(i, 0, "enqueue", i) for i in range(3)]
     rows += [crash(3, 3, "dequeue"), op(4, 0, "dequeue", None, 2)]
-    verdict = found(recorded, "queue", "Lost element", *rows)
+    verdict = found(recorded, "queue", "lost-element", *rows)
     assert "nobody took 0, 1, but for 1 of unknown outcome that may have taken one each" in verdict.summary
     fine(recorded, "queue", *rows, crash(3.3, 4, "dequeue"))
 
 
 def test_a_queue_is_not_empty_while_one_after_another_is_inside(recorded: Recorded) -> None:
     inside = [op(0, 0, "enqueue", 1), op(1, 0, "enqueue", 2), op(3, 0, "dequeue", None, 1)]
-    verdict = found(recorded, "queue", "Not empty", *inside, op(2, 1, "dequeue", end=4))
+    verdict = found(recorded, "queue", "not-empty", *inside, op(2, 1, "dequeue", end=4))
     assert "found it empty" in verdict.summary
     fine(recorded, "queue", *inside, op(4, 0, "dequeue", None, 2), op(2, 1, "dequeue", end=4.2))
 
 
 def test_what_nobody_put_in_or_only_once_is_named(recorded: Recorded) -> None:
-    verdict = found(recorded, "queue", "From nowhere", op(0, 0, "dequeue", None, 9))
+    verdict = found(recorded, "queue", "from-nowhere", op(0, 0, "dequeue", None, 9))
     assert "nobody ever put in 9" in verdict.summary
     refused = [(0, 1, "invoke", "enqueue", 9), (0.1, 1, "fail", "enqueue", 9)]
-    verdict = found(recorded, "queue", "From nowhere", refused, op(1, 0, "dequeue", None, 9))
+    verdict = found(recorded, "queue", "from-nowhere", refused, op(1, 0, "dequeue", None, 9))
     assert "it had been refused" in verdict.summary
     takes = [op(1, 0, "dequeue", None, 1), op(2, 0, "dequeue", None, 1)]
-    found(recorded, "queue", "Taken twice", op(0, 0, "enqueue", 1), *takes)
+    found(recorded, "queue", "taken-twice", op(0, 0, "enqueue", 1), *takes)
 
 
 def test_a_crashed_enqueue_happens_when_it_is_seen_or_never(recorded: Recorded) -> None:
@@ -122,7 +122,7 @@ def test_a_crashed_enqueue_happens_when_it_is_seen_or_never(recorded: Recorded) 
 def test_without_an_order_nothing_overtakes(recorded: Recorded) -> None:
     rows = [op(0, 0, "enqueue", 1), op(1, 0, "enqueue", 2), op(2, 0, "dequeue", None, 2)]
     fine(recorded, "unordered-queue", *rows, op(3, 0, "dequeue", None, 1), op(4, 0, "dequeue"))
-    found(recorded, "unordered-queue", "Not empty", *rows, op(3, 0, "dequeue"))
+    found(recorded, "unordered-queue", "not-empty", *rows, op(3, 0, "dequeue"))
 
 
 # --- Stacks --------------------------------------------------------------------------------------------
@@ -131,7 +131,7 @@ def test_without_an_order_nothing_overtakes(recorded: Recorded) -> None:
 def test_a_pop_of_what_lies_below_is_out_of_order(recorded: Recorded) -> None:
     pushes = [op(0, 0, "push", 1), op(1, 0, "push", 2)]
     verdict = found(
-        recorded, "stack", "Out of order", *pushes, op(2, 0, "pop", None, 1), op(3, 0, "pop", None, 2)
+        recorded, "stack", "out-of-order", *pushes, op(2, 0, "pop", None, 1), op(3, 0, "pop", None, 2)
     )
     assert verdict.evidence[0].summary == (
         "Out of order: process 0 popped 1 (2.000 s to 2.500 s), but 2 was above it: process 0 pushed 1 "
@@ -154,7 +154,7 @@ def test_a_stretch_without_a_bottom_needs_no_pair_that_is_wrong(recorded: Record
         op(1, 1, "push", 2), op(5, 1, "pop", None, 2),
         op(4, 2, "push", 3), op(7, 2, "pop", None, 3),
     ]  # fmt: skip
-    verdict = found(recorded, "stack", "Out of order", *tangled)
+    verdict = found(recorded, "stack", "out-of-order", *tangled)
     assert len(verdict.evidence[0].operations) <= 12
 
 
@@ -162,16 +162,16 @@ def test_an_element_that_stays_above_one_that_leaves_is_lost_unless_a_crashed_po
     recorded: Recorded,
 ) -> None:
     rows = [op(0, 0, "push", 1), op(1, 0, "push", 2), op(3, 0, "pop", None, 1)]
-    verdict = found(recorded, "stack", "Out of order", *rows)
+    verdict = found(recorded, "stack", "out-of-order", *rows)
     assert "nobody popped that" in verdict.summary
     fine(recorded, "stack", *rows, crash(2, 3, "pop"))
-    found(recorded, "stack", "Lost element", *rows, crash(4, 3, "pop"))
+    found(recorded, "stack", "lost-element", *rows, crash(4, 3, "pop"))
 
 
 def test_a_push_and_a_pop_at_the_same_time_disturb_nobody(recorded: Recorded) -> None:
     rows = [op(0, 0, "push", 1), op(3, 0, "pop", None, 1)]
     fine(recorded, "stack", *rows, op(1, 1, "push", 2, end=2), op(1.5, 2, "pop", None, 2, end=2.5))
-    found(recorded, "stack", "Not empty", *rows, op(1, 1, "pop", end=2))
+    found(recorded, "stack", "not-empty", *rows, op(1, 1, "pop", end=2))
 
 
 # --- Priority queues -----------------------------------------------------------------------------------
@@ -179,7 +179,7 @@ def test_a_push_and_a_pop_at_the_same_time_disturb_nobody(recorded: Recorded) ->
 
 def test_a_greater_element_is_not_taken_before_a_lesser_one(recorded: Recorded) -> None:
     inserts = [op(0, 0, "insert", 2), op(1, 0, "insert", 1)]
-    verdict = found(recorded, "priority-queue", "Out of order", *inserts, op(2, 0, "delete-min", None, 2))
+    verdict = found(recorded, "priority-queue", "out-of-order", *inserts, op(2, 0, "delete-min", None, 2))
     assert "something less was inside: 1 was (process 0 inserted 1 (1.000 s to 1.500 s))" in verdict.summary
     fine(recorded, "priority-queue", *inserts, op(1.2, 1, "delete-min", None, 2))
     fine(
@@ -191,7 +191,7 @@ def test_a_greater_element_is_not_taken_before_a_lesser_one(recorded: Recorded) 
 def test_more_lesser_elements_than_crashed_takes_are_lost(recorded: Recorded) -> None:
     rows = [op(i, 0, "insert", "cab"[i]) for i in range(3)]
     rows += [crash(3, 3, "delete-min"), op(4, 0, "delete-min", None, "c")]
-    found(recorded, "priority-queue", "Lost element", *rows)
+    found(recorded, "priority-queue", "lost-element", *rows)
     fine(recorded, "priority-queue", *rows, crash(3, 4, "delete-min"))
 
 
@@ -204,7 +204,7 @@ def test_elements_without_an_order_make_it_unknown(recorded: Recorded) -> None:
 
 
 def test_two_holders_at_once_are_found(recorded: Recorded) -> None:
-    verdict = found(recorded, "mutex", "Two holders at once", op(0, 0, "acquire"), op(1, 1, "acquire"))
+    verdict = found(recorded, "mutex", "two-holders-at-once", op(0, 0, "acquire"), op(1, 1, "acquire"))
     assert verdict.evidence[0].summary == (
         "Two holders at once: process 0 acquired the lock (0.000 s to 0.500 s); process 1 acquired the lock "
         "(1.000 s to 1.500 s); and nobody can have released it in between."
@@ -214,7 +214,7 @@ def test_two_holders_at_once_are_found(recorded: Recorded) -> None:
     found(
         recorded,
         "mutex",
-        "Two holders at once",
+        "two-holders-at-once",
         op(0, 0, "acquire"),
         op(1, 1, "acquire"),
         crash(2, 2, "release"),
@@ -222,26 +222,26 @@ def test_two_holders_at_once_are_found(recorded: Recorded) -> None:
 
 
 def test_a_lock_that_is_free_is_not_released(recorded: Recorded) -> None:
-    found(recorded, "mutex", "Released while free", op(0, 0, "release"), op(1, 0, "acquire"))
+    found(recorded, "mutex", "released-while-free", op(0, 0, "release"), op(1, 0, "acquire"))
     fine(recorded, "mutex", op(0, 0, "release", end=2), op(1, 1, "acquire"))
 
 
 def test_a_semaphore_has_as_many_holders_as_permits(recorded: Recorded) -> None:
     holders = [op(i, i, "acquire") for i in range(3)]
-    found(recorded, "semaphore:2", "Too many holders", *holders)
+    found(recorded, "semaphore:2", "too-many-holders", *holders)
     fine(recorded, "semaphore:3", *holders)
 
 
 def test_only_its_holder_releases_a_lock(recorded: Recorded) -> None:
-    found(recorded, "owner-mutex", "Released by another", op(0, 0, "acquire"), op(1, 1, "release"))
+    found(recorded, "owner-mutex", "released-by-another", op(0, 0, "acquire"), op(1, 1, "release"))
     fine(recorded, "mutex", op(0, 0, "acquire"), op(1, 1, "release"))
-    found(recorded, "owner-mutex", "Acquired twice", op(0, 0, "acquire"), op(1, 0, "acquire"))
+    found(recorded, "owner-mutex", "acquired-twice", op(0, 0, "acquire"), op(1, 0, "acquire"))
     fine(recorded, "reentrant-mutex", op(0, 0, "acquire"), op(1, 0, "acquire"))
 
 
 def test_a_holder_that_crashed_holds_for_ever_unless_it_was_releasing(recorded: Recorded) -> None:
     acquired, other = op(0, 0, "acquire"), op(2, 1, "acquire")
-    found(recorded, "owner-mutex", "Two holders at once", acquired, other)
+    found(recorded, "owner-mutex", "two-holders-at-once", acquired, other)
     fine(recorded, "owner-mutex", acquired, crash(1, 0, "release"), other)
     fine(recorded, "owner-mutex", crash(0, 0, "acquire"), other)
 
@@ -252,10 +252,10 @@ def test_fencing_tokens_grow_with_every_holder(recorded: Recorded) -> None:
 
     fine(recorded, "fenced-mutex", *handed_over(1, 2))
     fine(recorded, "fenced-mutex", *handed_over(2, None))
-    found(recorded, "fenced-mutex", "Fencing token did not grow", *handed_over(2, 1))
-    found(recorded, "fenced-mutex", "Fencing token did not grow", *handed_over(2, 2))
+    found(recorded, "fenced-mutex", "fencing-token-did-not-grow", *handed_over(2, 1))
+    found(recorded, "fenced-mutex", "fencing-token-did-not-grow", *handed_over(2, 2))
     again = op(0, 0, "acquire", None, 1), op(1, 0, "acquire", None, 2)
-    found(recorded, "reentrant-fenced-mutex", "Fencing token changed", *again)
+    found(recorded, "reentrant-fenced-mutex", "fencing-token-changed", *again)
 
 
 # --- Counters, sets and logs ---------------------------------------------------------------------------
@@ -263,18 +263,18 @@ def test_fencing_tokens_grow_with_every_holder(recorded: Recorded) -> None:
 
 def test_a_counter_that_goes_back_is_found(recorded: Recorded) -> None:
     adds = [op(0, 0, "add", 1), op(1, 0, "add", 1, end=9)]
-    found(recorded, "counter", "Went back", *adds, op(2, 1, "read", None, 2), op(3, 1, "read", None, 1))
+    found(recorded, "counter", "went-back", *adds, op(2, 1, "read", None, 2), op(3, 1, "read", None, 1))
     fine(recorded, "counter", *adds, op(2, 1, "read", None, 1), op(3, 1, "read", None, 2))
 
 
 def test_a_read_is_within_what_was_added_for_certain_and_what_may_have_been(recorded: Recorded) -> None:
     adds = [op(0, 0, "add", 5), crash(1, 3, "add", 2)]
     for count in (4, 8):
-        found(recorded, "counter", "Out of bounds", *adds, op(2, 0, "read", None, count))
+        found(recorded, "counter", "out-of-bounds", *adds, op(2, 0, "read", None, count))
     found(
         recorded,
         "counter",
-        "Out of bounds",
+        "out-of-bounds",
         op(0, 0, "add", 2),
         crash(1, 3, "add", 2),
         op(2, 0, "read", None, 3),
@@ -283,48 +283,48 @@ def test_a_read_is_within_what_was_added_for_certain_and_what_may_have_been(reco
 
 def test_a_set_shows_what_was_added_and_not_removed(recorded: Recorded) -> None:
     added = op(0, 0, "add", 1, True)
-    found(recorded, "set", "Not seen, but there", added, op(1, 0, "contains", 1, False))
+    found(recorded, "set", "not-seen-but-there", added, op(1, 0, "contains", 1, False))
     fine(recorded, "set", added, op(1, 0, "contains", 1, False), crash(0.7, 3, "remove", 1))
-    found(recorded, "set", "Added twice", added, op(1, 0, "add", 1, True))
+    found(recorded, "set", "added-twice", added, op(1, 0, "add", 1, True))
     fine(recorded, "set", added, op(1, 0, "add", 1, False))
-    found(recorded, "set", "Seen, but not there", added, op(1, 0, "contains", 2, True))
-    found(recorded, "set", "Removed twice", added, op(1, 0, "remove", 1, True), op(2, 0, "remove", 1, True))
+    found(recorded, "set", "seen-but-not-there", added, op(1, 0, "contains", 2, True))
+    found(recorded, "set", "removed-twice", added, op(1, 0, "remove", 1, True), op(2, 0, "remove", 1, True))
 
 
 def test_a_blind_add_and_a_blind_remove_are_decided_by_hand(recorded: Recorded) -> None:
     blind = [op(0, 0, "add", 1), op(1, 0, "remove", 1)]
     fine(recorded, "set", *blind, op(0.2, 1, "contains", 1, True), op(2, 0, "contains", 1, False))
-    found(recorded, "set", "Seen, but not there", *blind, op(2, 0, "contains", 1, True))
+    found(recorded, "set", "seen-but-not-there", *blind, op(2, 0, "contains", 1, True))
 
 
 def test_whole_reads_of_a_growing_set_grow(recorded: Recorded) -> None:
     adds = [op(0, 0, "add", 1), op(0, 1, "add", 2, end=9)]
-    found(recorded, "set", "Lost element", *adds, op(1, 2, "read", None, []))
-    found(recorded, "set", "Lost element", *adds, op(1, 2, "read", None, [1, 2]), op(2, 2, "read", None, [1]))
-    found(recorded, "set", "Shown twice", *adds, op(1, 2, "read", None, [1, 1]))
-    found(recorded, "set", "From nowhere", *adds, op(1, 2, "read", None, [1, 3]))
+    found(recorded, "set", "lost-element", *adds, op(1, 2, "read", None, []))
+    found(recorded, "set", "lost-element", *adds, op(1, 2, "read", None, [1, 2]), op(2, 2, "read", None, [1]))
+    found(recorded, "set", "shown-twice", *adds, op(1, 2, "read", None, [1, 1]))
+    found(recorded, "set", "from-nowhere", *adds, op(1, 2, "read", None, [1, 3]))
     fine(recorded, "set", *adds, op(1, 2, "read", None, [1]), op(2, 2, "read", None, [2, 1]))
     slow = [op(0, 0, "add", 1, end=9), op(0, 1, "add", 2, end=9)]
     disagreeing = [op(1, 2, "read", None, [1]), op(1, 3, "read", None, [2])]
-    found(recorded, "set", "Reads disagree", *slow, *disagreeing)
+    found(recorded, "set", "reads-disagree", *slow, *disagreeing)
     unseen = [op(0, 0, "add", 1), op(1, 0, "add", 2), op(2, 0, "read", None, [2], end=3)]
-    found(recorded, "set", "Lost element", *unseen)
-    found(recorded, "set", "From the future", op(0, 0, "read", None, [1]), op(1, 0, "add", 1))
+    found(recorded, "set", "lost-element", *unseen)
+    found(recorded, "set", "from-the-future", op(0, 0, "read", None, [1]), op(1, 0, "add", 1))
 
 
 def test_a_log_keeps_its_records_where_they_are(recorded: Recorded) -> None:
     appends = [op(0, 0, "append", "a", 0), op(1, 0, "append", "b", 1)]
     fine(recorded, "log", *appends, op(2, 0, "read", 1, "b"), op(3, 0, "tail", None, 2))
-    found(recorded, "log", "Wrong record", *appends, op(2, 0, "read", 1, "a"))
-    found(recorded, "log", "Missing record", *appends, op(2, 0, "read", 1, None))
-    found(recorded, "log", "Missing record", *appends, op(2, 0, "tail", None, 1))
-    found(recorded, "log", "From nowhere", *appends, op(2, 0, "tail", None, 3))
-    found(recorded, "log", "From the future", op(0, 0, "read", 0, "a"), op(1, 0, "append", "a", 0))
+    found(recorded, "log", "wrong-record", *appends, op(2, 0, "read", 1, "a"))
+    found(recorded, "log", "missing-record", *appends, op(2, 0, "read", 1, None))
+    found(recorded, "log", "missing-record", *appends, op(2, 0, "tail", None, 1))
+    found(recorded, "log", "from-nowhere", *appends, op(2, 0, "tail", None, 3))
+    found(recorded, "log", "from-the-future", op(0, 0, "read", 0, "a"), op(1, 0, "append", "a", 0))
     swapped = [op(0, 0, "append", "a", 1), op(1, 0, "append", "b", 0)]
-    found(recorded, "log", "Offset out of order", *swapped)
-    found(recorded, "log", "Offset given twice", op(0, 0, "append", "a", 0), op(1, 0, "append", "b", 0))
+    found(recorded, "log", "offset-out-of-order", *swapped)
+    found(recorded, "log", "offset-given-twice", op(0, 0, "append", "a", 0), op(1, 0, "append", "b", 0))
     unread = [op(0, 0, "append", "a", 0, end=9), op(1, 1, "read", 0, "a"), op(2, 1, "tail", None, 0)]
-    found(recorded, "log", "Went back", *unread)
+    found(recorded, "log", "went-back", *unread)
 
 
 def test_a_crashed_append_is_where_it_was_read_or_fills_a_gap_or_never_was(recorded: Recorded) -> None:
@@ -332,9 +332,9 @@ def test_a_crashed_append_is_where_it_was_read_or_fills_a_gap_or_never_was(recor
     fine(recorded, "log", crashed, later)
     fine(recorded, "log", crashed, later, op(2, 0, "read", 0, "x"))
     fine(recorded, "log", crashed, op(1, 0, "append", "a", 0), op(2, 0, "tail", None, 1))
-    found(recorded, "log", "From nowhere", crashed, op(1, 0, "append", "a", 2))
+    found(recorded, "log", "from-nowhere", crashed, op(1, 0, "append", "a", 2))
     twice = [op(2, 0, "read", 0, "x"), op(3, 0, "read", 1, "x")]
-    found(recorded, "log", "One record at two offsets", crashed, crash(0, 4, "append", "y"), *twice)
+    found(recorded, "log", "one-record-at-two-offsets", crashed, crash(0, 4, "append", "y"), *twice)
 
 
 # --- The rest ------------------------------------------------------------------------------------------
@@ -392,7 +392,7 @@ def test_many_objects_of_one_history_are_ranked_by_their_own_events(recorded: Re
 
 def test_a_picture_has_the_operations_the_order_and_where_it_gets_stuck(recorded: Recorded) -> None:
     rows = [op(0, 0, "enqueue", 1), op(1, 0, "enqueue", 2), op(2, 0, "dequeue", None, 2)]
-    verdict = found(recorded, "queue", "Lost element", *rows)
+    verdict = found(recorded, "queue", "lost-element", *rows)
     picture = verdict.evidence[0].details["picture"]
     assert picture == {
         "kind": "linearization",
@@ -417,7 +417,7 @@ def test_a_picture_has_the_operations_the_order_and_where_it_gets_stuck(recorded
 def test_a_violation_among_very_many_operations_is_shown_by_the_last_hundred(recorded: Recorded) -> None:
     crashed = [crash(i, i + 2, "release") for i in range(200)]
     held = [op(300 + i, 0, "acquire") for i in range(202)]
-    verdict = found(recorded, "mutex", "Two holders at once", *crashed, *held)
+    verdict = found(recorded, "mutex", "two-holders-at-once", *crashed, *held)
     evidence = verdict.evidence[0]
     assert (len(evidence.details["operations"]), evidence.details["operations not shown"]) == (100, 302)
     assert "picture" not in evidence.details

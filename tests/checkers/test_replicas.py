@@ -30,6 +30,7 @@ def check(value: Any, error: str | None = None) -> Verdict:
 def test_copies_that_still_differ_are_a_violation_that_names_key_nodes_and_values() -> None:
     verdict = check(DIFFERENT)
     assert (verdict.valid, verdict.outcome) == ("invalid", "safety")
+    assert {one.kind for one in verdict.evidence} == {"diverged"}
     assert verdict.summary.startswith("2 of 1,204 keys still differ from node to node 10.2 s after")
     assert [(one.key, one.summary) for one in verdict.evidence] == [
         ("r1", "Key r1 is 17 (version 120) on n1 n3, and 12 (version 99) on n2."),

@@ -33,6 +33,7 @@ def test_after_a_part_that_was_there_none_is_missing(recorded: Record, parts: li
 
 def test_the_evidence_names_what_was_seen_and_what_was_not(recorded: Record) -> None:
     [evidence] = Sequential().check(recorded(*read([5, ["5_2", None, "5_0"]]))).evidence
+    assert evidence.kind == "missing"
     assert "it saw number 3 and not number 2, which was inserted before" in evidence.summary
 
 

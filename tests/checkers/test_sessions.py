@@ -118,7 +118,7 @@ def test_writes_that_take_effect_in_another_order_than_their_session_made_them_a
 ) -> None:
     rows = one_after_another((0, "write", 1, None, 7), (0, "write", 2, None, 5))
     unordered = Sessions([MW], "unordered").check(recorded(*rows))
-    assert unordered.valid == "invalid" and unordered.summary.startswith("Monotonic-writes")
+    assert (unordered.valid, unordered.evidence[0].kind) == ("invalid", "monotonic-writes")
     # Where real time orders writes it is the system that contradicts itself.
     assert "Version order" in Sessions([MW]).check(recorded(*rows)).summary
 
@@ -126,7 +126,7 @@ def test_writes_that_take_effect_in_another_order_than_their_session_made_them_a
 def test_a_write_that_takes_effect_before_what_its_session_had_read_is_caught(recorded: Recorded) -> None:
     rows = one_after_another((0, "write", 1, None, 7), (1, "read", 1, None, 7), (1, "write", 2, None, 5))
     verdict = Sessions([WFR], "unordered").check(recorded(*rows))
-    assert verdict.valid == "invalid" and verdict.summary.startswith("Writes-follow-reads")
+    assert (verdict.valid, verdict.evidence[0].kind) == ("invalid", "writes-follow-reads")
 
 
 def test_whoever_saw_a_sessions_later_write_must_see_its_earlier_one_on_another_key(
@@ -217,6 +217,7 @@ def test_a_value_written_twice_makes_its_key_unknown_unless_there_are_versions(r
 
 def test_versions_that_contradict_each_other_are_told(recorded: Recorded) -> None:
     two = one_after_another((0, "write", 1, None, 4), (1, "read", 1, None, 5))
+    assert Sessions([MR]).check(recorded(*two)).evidence[0].kind == "version-numbers"
     assert "gave 1 two versions, 4 and 5" in Sessions([MR]).check(recorded(*two)).summary
     shared = one_after_another((0, "write", 1, None, 4), (1, "write", 2, None, 4))
     assert "gave two values one version, 4" in Sessions([MR]).check(recorded(*shared)).summary

@@ -92,6 +92,7 @@ def test_what_was_acknowledged_after_the_last_read_had_begun_is_not_lost_but_not
 def test_what_is_asked_for_only_after_the_read_was_not_there(recorded: Record) -> None:
     rows = [*read([5]), (95, 5, "invoke", "add", 5), (96, 5, "ok", "add", 5)]
     [evidence] = Set().check(recorded(*rows)).evidence
+    assert evidence.kind == "unexpected"
     assert evidence.summary.startswith(
         "Unexpected: the last read (91.000 s) has 5: process 5 added 5 (95.000 s"
     )

@@ -112,7 +112,7 @@ def test_a_lagging_read_before_the_fault_is_no_earlier_violation() -> None:
 
 def test_a_fault_does_not_excuse_a_value_that_no_client_wrote() -> None:
     verdict = check(CRASH, ("add", 1), *fault("kill", "n1"), ("read", [7]))
-    assert verdict.valid == "invalid" and verdict.summary.startswith("Unexpected")
+    assert (verdict.valid, verdict.evidence[0].kind) == ("invalid", "unexpected")
 
 
 @pytest.mark.parametrize(("outcome", "valid"), [("info", "allowed"), ("ok", "invalid")])

@@ -183,7 +183,7 @@ def test_indices_that_contradict_each_other_are_caught(recorded: Recorded) -> No
 
 def test_what_nobody_wrote_is_caught(recorded: Recorded) -> None:
     history = history_of(recorded, FIRST, watch(2, 3, 5, (7, 9)))
-    assert "nobody ever wrote 9" in CHECKER.check(history).summary
+    assert CHECKER.check(history).evidence[0].kind == "read-from-nowhere"
 
 
 def test_without_a_watch_that_saw_a_change_nothing_is_known(recorded: Recorded) -> None:

@@ -32,9 +32,9 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common import describe
 from splitbrain.checkers.linearizability.models import ModelFailed, Queue
-from splitbrain.checkers.linearizability.monitors import Ambiguous, Calls, Violation
+from splitbrain.checkers.linearizability.monitors._calls import Ambiguous, Calls, Violation
 from splitbrain.checkers.linearizability.monitors._values import ids_of
 from splitbrain.harness.history import FAIL
 
@@ -100,7 +100,7 @@ class Container:
         return self.calls.describe(int(self.elements.take[element]))
 
     def name(self, element: int) -> str:
-        return _words.value_text(self.values[element])
+        return describe.value_text(self.values[element])
 
     def operations_of(self, elements: Iterable[int]) -> list[int]:
         """Positions of their puts and takes."""
@@ -132,6 +132,18 @@ class Container:
         """Positions of the crashed takes that had begun by then."""
         begun = int(np.searchsorted(self.crashed_start, moment, side="right"))
         return [int(at) for at in self.crashed[:begun]]
+
+
+def check_container(calls: Calls) -> tuple[Container, NDArray[np.bool_]] | Violation:
+    """Run the checks that do not depend on the order in which a container returns its elements.
+
+    Returns the first violation, or else the container and its `empty_moments`. Raises Ambiguous.
+    """
+    box = container(calls)
+    if isinstance(box, Violation):
+        return box
+    allowed = empty_moments(box)
+    return emptiness(box, allowed) or (box, allowed)
 
 
 def container(calls: Calls) -> Container | Violation:
@@ -199,7 +211,7 @@ def _strange(
     if len(phantom):
         at = int(taken[phantom[0]])
         element = calls.results(np.array([at]))[0]
-        why = f"nobody ever put in {_words.value_text(element)}"
+        why = f"nobody ever put in {describe.value_text(element)}"
         history = calls.history
         failed = np.flatnonzero(
             (history.operations.outcome == FAIL)
@@ -209,7 +221,7 @@ def _strange(
         tried = history.arguments(history.operations.take(failed))
         for row, argument in zip(failed.tolist(), tried, strict=True):
             if argument == element:
-                why = f"it had been refused: {_words.describe(history, row)}"
+                why = f"it had been refused: {describe.describe(history, row)}"
         return calls.violation("From nowhere", f"{calls.describe(at)}, but {why}.", [at], at)
     demand = np.bincount(taken_id[takes], minlength=count)
     if (demand > supply).any():

@@ -5,7 +5,7 @@ from __future__ import annotations
 from splitbrain.checkers._common import describe
 from splitbrain.checkers.linearizability._picture import picture
 from splitbrain.checkers.linearizability.models import Model
-from splitbrain.checkers.linearizability.monitors import Violation
+from splitbrain.checkers.linearizability.monitors._calls import Violation
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Evidence
 
@@ -19,6 +19,7 @@ def evidence_of(history: History, model: Model, violation: Violation, key: int |
     shown = violation.rows[-SHOWN_MAX:]
     drawn = picture(history, model, violation.rows, violation.summary)
     return Evidence(
+        kind=describe.slug(violation.kind),
         summary=f"{violation.kind}{where}: {violation.summary}",
         operations=describe.events(history, shown),
         key=key,

@@ -21,7 +21,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability.models import Lock, ModelFailed
-from splitbrain.checkers.linearizability.monitors import Calls, Violation
+from splitbrain.checkers.linearizability.monitors._calls import Calls, Violation
 from splitbrain.harness.kernels.cache import njit
 
 SOUND, NOT_HELD, HELD_ALREADY = range(3)

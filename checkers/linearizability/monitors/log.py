@@ -26,7 +26,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability.models import ModelFailed
-from splitbrain.checkers.linearizability.monitors import Ambiguous, Calls, Violation
+from splitbrain.checkers.linearizability.monitors._calls import Ambiguous, Calls, Violation
 from splitbrain.checkers.linearizability.monitors._values import ids_of
 
 Moments = NDArray[np.int64]

@@ -30,15 +30,13 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability.models import ModelFailed
-from splitbrain.checkers.linearizability.monitors import Ambiguous, Calls, Violation
+from splitbrain.checkers.linearizability.monitors._calls import Ambiguous, Calls, Violation
 from splitbrain.checkers.linearizability.monitors._containers import (
     Container,
     Elements,
     Moments,
-    container,
+    check_container,
     crowd,
-    emptiness,
-    empty_moments,
     first_within,
 )
 from splitbrain.harness.kernels.cache import njit
@@ -46,13 +44,10 @@ from splitbrain.harness.kernels.cache import njit
 
 def monitor(calls: Calls) -> Violation | None:
     """What is wrong with a priority queue's history. Raises Ambiguous."""
-    box = container(calls)
-    if isinstance(box, Violation):
-        return box
-    allowed = empty_moments(box)
-    wrong = emptiness(box, allowed)
-    if wrong is not None:
-        return wrong
+    checked = check_container(calls)
+    if isinstance(checked, Violation):
+        return checked
+    box, allowed = checked
     elements = box.elements
     order = _ascending(box.values)
     moment = _moments(box, elements, order)

@@ -29,7 +29,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability.models import UnorderedQueue
-from splitbrain.checkers.linearizability.monitors import Calls, Violation
+from splitbrain.checkers.linearizability.monitors._calls import Calls, Violation
 from splitbrain.checkers.linearizability.monitors._containers import (
     Container,
     Moments,

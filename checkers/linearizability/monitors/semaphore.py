@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from splitbrain.checkers.linearizability.models import Semaphore
-from splitbrain.checkers.linearizability.monitors import Calls, Violation
+from splitbrain.checkers.linearizability.monitors._calls import Calls, Violation
 from splitbrain.checkers.linearizability.monitors._switches import DOWN, UP, first_stuck
 
 

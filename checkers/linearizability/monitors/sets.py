@@ -33,9 +33,9 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers._common import describe as _words
+from splitbrain.checkers._common import describe
 from splitbrain.checkers.linearizability.models import ModelFailed
-from splitbrain.checkers.linearizability.monitors import Ambiguous, Calls, Violation
+from splitbrain.checkers.linearizability.monitors._calls import Ambiguous, Calls, Violation
 from splitbrain.checkers.linearizability.monitors._switches import DOWN, SEES_DOWN, SEES_UP, UP, first_stuck
 from splitbrain.checkers.linearizability.monitors._values import ids_of
 from splitbrain.harness.kernels.cache import njit
@@ -280,7 +280,7 @@ def _strange_views(
     if len(strange):
         at = int(reads[reader[strange[0]]])
         element = [one for view in calls.results(reads) for one in view or ()][strange[0]]
-        summary = f"{calls.describe(at)}, but nobody ever added {_words.value_text(element)}."
+        summary = f"{calls.describe(at)}, but nobody ever added {describe.value_text(element)}."
         return calls.violation("From nowhere", summary, [at], at)
     order = np.lexsort((shown, reader))
     twice = np.flatnonzero((np.diff(shown[order]) == 0) & (np.diff(reader[order]) == 0))

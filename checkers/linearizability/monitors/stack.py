@@ -35,13 +35,14 @@ from dataclasses import dataclass, replace
 import numpy as np
 from numpy.typing import NDArray
 
-from splitbrain.checkers.linearizability.monitors import Ambiguous, Calls, Violation
+from splitbrain.checkers.linearizability.monitors._calls import Ambiguous, Calls, Violation
 from splitbrain.checkers.linearizability.monitors._containers import (
     NEVER,
     SHOWN_MAX,
     Container,
     Elements,
     Moments,
+    check_container,
     container,
     cover,
     emptiness,
@@ -64,13 +65,10 @@ from splitbrain.harness.kernels.cache import njit
 
 def monitor(calls: Calls) -> Violation | None:
     """What is wrong with a stack's history. Raises Ambiguous."""
-    box = container(calls)
-    if isinstance(box, Violation):
-        return box
-    allowed = empty_moments(box)
-    wrong = emptiness(box, allowed)
-    if wrong is not None:
-        return wrong
+    checked = check_container(calls)
+    if isinstance(checked, Violation):
+        return checked
+    box, allowed = checked
     nest = _Nest.of_certain(box)
     if nest.stuck >= 0:
         return _tangle(box, nest)

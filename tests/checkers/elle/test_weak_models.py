@@ -310,6 +310,7 @@ def test_the_reason_names_what_each_saw(analysed: Analyse) -> None:
         "wrote, and T3 read y = 1, which T4 wrote)" in case.summary
     )
     own = analysed("list-append", sessions("ax1; rx"), "read-your-writes")
+    assert own.verdict().evidence[0].kind == "missing-own-write"
     assert own.verdict().evidence[0].summary == (
         "missing-own-write: process 0 appended 1 to x (event 1), and after that read x = [] (event 3)"
     )

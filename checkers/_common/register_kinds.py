@@ -1,0 +1,5 @@
+"""The codes of the operations on a register, as stored in `Registers.kind`."""
+
+from __future__ import annotations
+
+READ, WRITE, CAS, FAILED_CAS = range(4)

@@ -1,0 +1,243 @@
+"""The steps of `analysis.analyse`, which `prefix` also runs on a derived history."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from splitbrain.checkers._common.values import FOUND_OUT
+from splitbrain.checkers.elle import consistency, rules
+from splitbrain.checkers.elle._history import History
+from splitbrain.checkers.elle._initial_values import begun_with
+from splitbrain.checkers.elle._workloads import history_of
+from splitbrain.checkers.elle.graph import highest_level
+from splitbrain.checkers.elle.transactions import Transactions, Workload, of_workload
+from splitbrain.harness.history import OK
+from splitbrain.harness.verdict import Validity, Verdict
+
+if TYPE_CHECKING:
+    from splitbrain.checkers.elle import cases
+    from splitbrain.checkers.elle._decisions import DirectDecisions
+
+EVIDENCE_MAX = 5
+_UNTOLD = "what was read and never written (if it was there at first, say so: --initial)"
+
+
+@dataclass(frozen=True, slots=True)
+class Options:
+    """What to look for."""
+
+    models: Sequence[str] = ("strict-serializable",)
+    """The consistency models that are promised."""
+    anomalies: Sequence[str] = ("G0",)
+    """What is forbidden besides."""
+    cycle_search_timeout: int = 1000
+    """Milliseconds of search per component, about."""
+    initial: Any = None
+    """What registers or lists held at first: see `checkers.elle._initial_values`."""
+    unwritten_reads: bool = False
+    """Assume, as Elle does, that a client outside the history wrote register values that are only read."""
+
+
+@dataclass(frozen=True)
+class Analysis:
+    """What was found. `cases` has a handful of each anomaly, `counts` says how many there are."""
+
+    workload: Workload
+    options: Options
+    transactions: Transactions
+    forbidden: frozenset[str]
+    cases: dict[str, list[cases.Case]]
+    counts: dict[str, int]
+    unsure: tuple[str, ...] = ()
+    """Forbidden anomalies that a search, cut short, can neither show nor rule out."""
+    doubts: tuple[str, ...] = ()
+    """Why nobody knows whether a model holds."""
+    nothing: str = ""
+    """Why there is nothing to judge; empty if there is."""
+    details: dict[str, Any] = field(default_factory=dict)
+
+    @property
+    def broken(self) -> list[str]:
+        """The anomalies that break a promise, the worst first."""
+        return [name for name in self.cases if name in self.forbidden]
+
+    @property
+    def valid(self) -> Validity:
+        if self.broken:
+            return "invalid"
+        return "unknown" if self.nothing or self.unsure or self.doubts else "valid"
+
+    def verdict(self, checker: str = "transactions") -> Verdict:
+        shown = [case for name in self.broken for case in self.cases[name]]
+        shown.sort(key=lambda case: len(case.summary))  # the simplest first
+        one_of_each = list({case.type: case for case in reversed(shown)}.values())[::-1]
+        rest = [case for case in shown if case not in one_of_each]
+        ruled_out, also = consistency.boundary(self.cases)
+        return Verdict(
+            checker=checker,
+            valid=self.valid,
+            summary=self._summary(ruled_out),
+            evidence=[case.evidence() for case in (one_of_each + rest)[:EVIDENCE_MAX]],
+            details={
+                "workload": self.workload,
+                "consistency models": list(self.options.models),
+                "transactions": len(self.transactions),
+                "anomalies": {name: self.counts[name] for name in self.cases},
+                "not": ruled_out,
+                "also not": also,
+                **self.details,
+                **({"provided": self._provided()} if self.valid == "valid" and self._provided() else {}),
+            },
+        )
+
+    def _summary(self, ruled_out: list[str]) -> str:
+        promised = ", ".join(self.options.models) or ", ".join(self.options.anomalies)
+        count = len(self.transactions)
+        if self.valid == "invalid":
+            found = ", ".join(
+                name + (f" ({self.counts[name]})" if self.counts[name] > 1 else "") for name in self.broken
+            )
+            weaker = [name for name in ruled_out if name not in self.options.models]
+            beside = f"; it is not even {' or '.join(weaker)}" if weaker else ""
+            return f"Not {promised}: {found} among {count} transactions{beside}."
+        if self.nothing:
+            lacks = f", unless somebody wrote {_UNTOLD}" if "garbage-read" in self.cases else ""
+            return f"There is nothing to judge: {self.nothing}{lacks}."
+        if self.doubts:
+            return f"Not decided whether {promised} holds for {count} transactions: {'; '.join(self.doubts)}."
+        if self.unsure:
+            names = ", ".join(self.unsure)
+            return f"Not decided: the search for {names} was cut short (--cycle-search-timeout)."
+        beside = f" ({', '.join(self.cases)} found, which is allowed)" if self.cases else ""
+        provided = f", {self._provided()}" if self._provided() else ""
+        return f"No anomaly that {promised} forbids among {count} transactions{beside}{provided}."
+
+    def _provided(self) -> str:
+        """What `valid` depends on; empty: on nothing."""
+        provided = []
+        first = self.transactions.initial if self.options.initial is FOUND_OUT else {}
+        if first:
+            keys, name = self.transactions.keys, self.transactions.name
+            held = [f"{keys[key]} = {name(value)}" for key, value in list(first.items())[:3]]
+            more = ", ..." if len(first) > 3 else ""
+            provided.append(f"if what was read and never written was there at first: {', '.join(held)}{more}")
+        if "garbage-read" in self.cases:
+            provided.append(f"if somebody wrote {_UNTOLD}")
+        return "; ".join(provided)
+
+
+def analyse_with(
+    decider: type[DirectDecisions], transactions: Transactions, workload: Workload, options: Options
+) -> Analysis:
+    """Find single anomalies and cycles, and then let `decider` decide the models that these leave open."""
+    from splitbrain.checkers.elle import cases
+    from splitbrain.checkers.elle._findings import NAMES
+
+    forbidden = consistency.forbidden(options.models, options.anomalies)
+    of_workload(transactions, workload)
+    complete = not options.unwritten_reads or "garbage-read" in options.anomalies
+    # Who asks for garbage-read alone promises nothing that would allow a stale read.
+    transactions = begun_with(
+        transactions, workload, options.initial, complete=complete and bool(options.models)
+    )
+    if workload == "rw-register" and not complete:
+        forbidden.discard("garbage-read")
+    history = history_of(transactions, workload, _infers(options, len(transactions)))
+    found = cases.of_findings(transactions, history.findings)
+    counts = {name: int(count) for name, count in zip(NAMES, history.findings.counts, strict=True) if count}
+    circles = _find_cycles(history, forbidden, options.cycle_search_timeout)
+    for name, number, shown in circles.found:
+        counts[name] = counts.get(name, 0) + number
+        found.setdefault(name, []).extend(shown)
+    doubts: list[str] = []
+    unsure = forbidden.intersection(circles.unsure)
+    if not forbidden.intersection(found):
+        decisions = decider(history, {*found, *unsure}, circles.highest, circles.explained)
+        models = dict.fromkeys(map(consistency.model, options.models))
+        if not history.edges:  # but one transaction may break what its client was promised
+            models = {model: None for model in models if rules.RULES[model].method == "guarantee"}
+        for model in models:
+            decided = decisions.of(model)
+            counts |= dict.fromkeys(decided.anomalies, 1)  # or more
+            found |= decided.anomalies
+            if decided.doubt:
+                doubts.append(decided.doubt)
+            elif rules.RULES[model].method == "order":
+                unsure -= consistency.forbidden([model])  # whatever was not found is not there
+        together = decisions.together(models)
+        counts |= dict.fromkeys(together.anomalies, 1)
+        found |= together.anomalies
+        forbidden |= together.anomalies.keys()
+        doubts += [together.doubt] if together.doubt else []
+    return Analysis(
+        workload=workload,
+        options=options,
+        transactions=transactions,
+        forbidden=frozenset(forbidden),
+        cases=found,
+        counts=counts,
+        unsure=tuple(sorted(unsure)),
+        doubts=tuple(dict.fromkeys(doubts)),
+        nothing=_nothing(transactions, history.edges),
+        details=circles.details,
+    )
+
+
+def _infers(options: Options, count: int) -> bool:
+    """Whether the order of a register's writes matters. In a short history it always tells something."""
+    from splitbrain.checkers.elle import cycles, orders
+
+    methods = {rules.RULES[consistency.model(name)].method for name in options.models}
+    return (
+        count <= orders.TRANSACTIONS_MAX
+        or not methods.isdisjoint(("order", "neighbours"))
+        or not consistency.forbidden((), options.anomalies).isdisjoint(cycles.inferable())
+    )
+
+
+class _Circles(NamedTuple):
+    """What the search for cycles of dependencies has found."""
+
+    found: list[tuple[str, int, list[cases.Case]]]
+    """Anomalies, how many of each, and some of them."""
+    unsure: list[str]
+    """Kinds of which it is open whether there are any."""
+    highest: int
+    """Up to which level of order it looked."""
+    explained: bool
+    """Whether there is an order that explains the history, by every such level."""
+    details: dict[str, Any]
+
+
+def _find_cycles(history: History, forbidden: Collection[str], timeout_ms: int) -> _Circles:
+    from splitbrain.checkers.elle import cases, cycles
+
+    found: list[tuple[str, int, list[cases.Case]]] = []
+    unsure: list[str] = []
+    details: dict[str, Any] = {}
+    highest = highest_level(forbidden)
+    suspicion = history.suspect(highest)
+    suspect, lowest = suspicion or (history, highest + 1)
+    known: dict[int, dict[str, int]] = {}
+    for level in range(lowest, highest + 1):
+        cyclic = cycles.find(suspect.graph(level), level, timeout_ms, suspect.inferred_effort, known)
+        unsure += cyclic.unsure
+        found += [(cycle.type, 1, [cases.of_cycle(suspect.explainer(), cycle)]) for cycle in cyclic.cycles]
+        found += [
+            (name, 1, [cases.of_component(suspect.transactions, name, members)])
+            for name, members in cyclic.proven.items()
+        ]
+        details |= {"components": cyclic.components, "largest component": cyclic.largest}
+    if history.unfinished or suspect.unfinished:
+        unsure += [name for name in cycles.inferable() if name not in unsure]
+    return _Circles(found, unsure, highest, suspicion is None and history.explained, details)
+
+
+def _nothing(transactions: Transactions, edges: int) -> str:
+    if not len(transactions):
+        return "no client did anything"
+    if not (transactions.outcome == OK).any():
+        return f"none of {len(transactions)} transactions succeeded"
+    return "" if edges else "no transaction has anything to do with another"

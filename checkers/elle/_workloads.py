@@ -1,0 +1,17 @@
+"""Choose the analysis of a workload. Each is imported on demand, since it loads its own kernels."""
+
+from __future__ import annotations
+
+from splitbrain.checkers.elle._history import History
+from splitbrain.checkers.elle.transactions import Transactions, Workload
+
+
+def history_of(transactions: Transactions, workload: Workload, infers: bool = False) -> History:
+    """Find the dependencies. With `infers`, also infer orders of writes that no read shows directly."""
+    if workload == "list-append":
+        from splitbrain.checkers.elle.lists import ListAppend
+
+        return ListAppend.of(transactions)
+    from splitbrain.checkers.elle.registers import RwRegister
+
+    return RwRegister.of(transactions, infers)

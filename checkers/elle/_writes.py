@@ -1,0 +1,59 @@
+"""Index the writes of a history by key and value, for both lists and registers."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from splitbrain.checkers.elle import _index
+from splitbrain.checkers.elle.transactions import READ, Transactions
+from splitbrain.harness.history import FAIL
+
+
+class WriteIndex(NamedTuple):
+    """The columns that the kernels of both workloads need."""
+
+    of: NDArray[np.int32]
+    """The transaction of each micro-operation."""
+    reads: NDArray[np.bool_]
+    """Whether each micro-operation is a read."""
+    failed: NDArray[np.bool_]
+    """Whether each transaction failed."""
+    slots: NDArray[np.int32]
+    """The hash table of `_index.writes`."""
+    previous: NDArray[np.int32]
+    overwritten: NDArray[np.int32]
+    """This and `previous` are the results of `_index.neighbours`."""
+
+
+def index_writes(transactions: Transactions) -> WriteIndex:
+    """Index all writes. Raises BrokenHistory if a value is written to a key twice."""
+    of = transactions.writers.astype(np.int32)
+    reads = transactions.kind == READ
+    failed = transactions.outcome == FAIL
+    slots, first, second = _index.writes(
+        transactions.key,
+        transactions.value,
+        np.flatnonzero(~reads & ~failed[of]),
+        np.flatnonzero(~reads & failed[of]),
+    )
+    if second >= 0:
+        raise appended_twice(transactions, int(of[first]), int(of[second]), second)
+    keys = len(transactions.keys)
+    previous, overwritten = _index.neighbours(transactions.begin, transactions.key, ~reads, keys)
+    return WriteIndex(of, reads, failed, slots, previous, overwritten)
+
+
+def appended_twice(transactions: Transactions, one: int, other: int, micro: int) -> Exception:
+    key = transactions.keys[transactions.key[micro]]
+    value = transactions.name(int(transactions.value[micro]))
+    where = (
+        "twice" if one == other else f"here and on line {transactions.line(int(transactions.invoke[one]))}"
+    )
+    return transactions.broken(
+        int(transactions.invoke[other]),
+        f"{value} is written to key {key} {where}: every value must be written once, so that a read "
+        "identifies its write",
+    )
