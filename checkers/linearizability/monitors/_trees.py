@@ -100,6 +100,8 @@ def uncover(least: Tree, added: Tree, first: int, end: int) -> None:
 @njit(cache=True, nogil=True)
 def take_uncovered(least: Tree, added: Tree, first: int, end: int) -> int:
     """The first place in [first, end) that nothing covers; -1: there is none. It is not found again."""
+    if first >= end:  # `first` may then be past the last leaf, and Numba does not check bounds
+        return -1
     leaves = len(least) // 2
     node, above = first + leaves, 0  # above: what was added to the node's ancestors
     ancestor = node // 2
