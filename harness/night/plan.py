@@ -30,6 +30,7 @@ import math
 import re
 import shlex
 import tomllib
+import unicodedata
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -159,13 +160,22 @@ def _parse(text: str, name: str) -> dict[str, Any]:
                 f'{name}: this looks like YAML, but plans are TOML: write budget = "8h", and a [[runs]] '
                 "table for each group of runs (docs/nightly.md)"
             ) from error
-        raise PlanError(f"{name}: {error}") from error
+        raise PlanError(f"{name}: {error}{_describe_pasted_character(text, error)}") from error
     except RecursionError:
         raise limits.LimitExceeded(name, limits.NESTING) from None
     except ValueError:  # Python's own limit on the digits of an integer
         raise limits.LimitExceeded(name, limits.NUMBER) from None
     _check_values(content, name, depth=1)
     return content
+
+
+def _describe_pasted_character(text: str, error: tomllib.TOMLDecodeError) -> str:
+    """Name the character at the error if it is not ASCII, such as a no-break space from a web page."""
+    place = re.search(r"\(at line (\d+), column (\d+)\)$", str(error))
+    if place is None:
+        return ""
+    character = text.split("\n")[int(place[1]) - 1][int(place[2]) - 1 :][:1]
+    return "" if character.isascii() else f": retype the {unicodedata.name(character, 'character').lower()}"
 
 
 def _check_values(item: object, name: str, depth: int) -> None:

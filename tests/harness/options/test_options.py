@@ -11,7 +11,7 @@ from splitbrain.harness import options, store
 from splitbrain.harness.cli import main
 from splitbrain.harness.night import plan, work
 from splitbrain.harness.options import TABLE, WrongOption, rerun, resolve, validate
-from splitbrain.harness.simulation import scenario, sweep
+from splitbrain.harness.simulation import scenario, seeds
 from splitbrain.harness.store.spec import Spec
 
 SAMPLES = {
@@ -26,7 +26,7 @@ SAMPLES = {
     "wan-latency": {"wan-latency": 12.5, "datacenters": 2},
     "concurrency": {"concurrency": 3},
     "rate": {"rate": 12.3456789},
-    "time-limit": {"time-limit": 1234567},
+    "time-limit": {"time-limit": 123.4567891},
     "reads": {"reads": "stale"},
     "agent": {"agent": "python 'my agent.py'"},
     "bug": {"bug": "AppliesByChance"},
@@ -97,7 +97,7 @@ def test_a_night_reruns_the_record_that_it_swept(name, tmp_path, monkeypatch) ->
         swept.append(record)
         raise RuntimeError("the seed fails")
 
-    monkeypatch.setattr(sweep, "simulate_seed", fail)
+    monkeypatch.setattr(seeds, "simulate_seed", fail)
     monkeypatch.setattr(work, "execute", capture)
     job = work.Job(entry=entry, store=str(tmp_path), seconds=600)
     again = captured(work.Work(job, lambda entry: None).do)
@@ -117,7 +117,7 @@ def test_a_night_reruns_the_record_that_it_swept(name, tmp_path, monkeypatch) ->
 def test_sweep_and_shrink_run_what_test_runs(name, tmp_path, monkeypatch) -> None:
     words = [f"--{key}={value}" for key, value in (BASE | {"rate": 20} | SAMPLES[name]).items()]
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(sweep, "simulate_seed", capture)
+    monkeypatch.setattr(seeds, "simulate_seed", capture)
     monkeypatch.setattr(scenario, "simulate_seed", capture)
     swept = captured(main, ["sweep", f"--seeds={SEED}", "--jobs=1", *words])
     assert captured(main, ["shrink", str(SEED), *words]) == swept

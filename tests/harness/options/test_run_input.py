@@ -69,6 +69,12 @@ def test_a_bad_plan_is_refused_in_one_line(tmp_path, capsys, case):
     assert expected in refusal(capsys, 64, "night", str(path), "--list", f"--store={tmp_path}")
 
 
+def test_a_pasted_character_in_a_plan_is_named(tmp_path):
+    (tmp_path / "night.toml").write_text(RUN + "nodes =\xa03\n", "utf-8")
+    with pytest.raises(plan.PlanError, match=r"line 4, column 8\): retype the no-break space"):
+        plan.read(tmp_path / "night.toml", [], 1)
+
+
 SCENARIOS = {
     "newer": ('"version": 99', "use the newer version"),
     "newer fields": ('"novel": 1, "nodes": ["a"], "version": 99', "use the newer version"),
