@@ -188,7 +188,7 @@ async def _run_script(probe: Probe, ports: Ports) -> Finding:
 
 async def run_program(arguments: Sequence[str], stdin: bytes = b"", **variables: str) -> tuple[int, str]:
     """Returns the exit status and the end of the output. Cancelling kills the program. Raises OSError."""
-    transport, run = await asyncio.get_running_loop().subprocess_exec(
+    start = asyncio.get_running_loop().subprocess_exec(
         _Run,
         *arguments,
         env=os.environ | variables,
@@ -197,6 +197,14 @@ async def run_program(arguments: Sequence[str], stdin: bytes = b"", **variables:
         stderr=asyncio.subprocess.STDOUT,
         start_new_session=True,
     )
+    starting = asyncio.ensure_future(start)
+    try:
+        # Shielded: if the start is cancelled, the loop kills the program but not its children.
+        transport, run = await asyncio.shield(starting)
+    except asyncio.CancelledError:
+        with contextlib.suppress(OSError, ValueError):
+            await _kill(*await starting)
+        raise
     try:
         pipe = cast(asyncio.WriteTransport | None, transport.get_pipe_transport(0))
         if pipe is not None and not pipe.is_closing():
@@ -205,12 +213,17 @@ async def run_program(arguments: Sequence[str], stdin: bytes = b"", **variables:
         await asyncio.shield(run.over)
     finally:
         if not run.over.done():
-            with contextlib.suppress(ProcessLookupError):
-                os.killpg(transport.get_pid(), signal.SIGKILL)  # with all that it has started
-            transport.close()
-            await asyncio.wait([run.over], timeout=END_SECONDS)
+            await _kill(transport, run)
     transport.close()
     return transport.get_returncode() or 0, run.output.decode(errors="replace")
+
+
+async def _kill(transport: asyncio.SubprocessTransport, run: _Run) -> None:
+    """Kill a program and all processes that it has started."""
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(transport.get_pid(), signal.SIGKILL)
+    transport.close()
+    await asyncio.wait([run.over], timeout=END_SECONDS)
 
 
 class _Run(asyncio.SubprocessProtocol):

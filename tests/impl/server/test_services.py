@@ -6,6 +6,7 @@ import asyncio
 import errno
 import json
 import os
+import time
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -21,7 +22,7 @@ from splitbrain.impl.records import Probe
 from splitbrain.impl.requests import Options, Reply
 from splitbrain.impl.server import local
 from splitbrain.impl.server.agent_tokens import AgentTokens
-from splitbrain.impl.server.probes import ask
+from splitbrain.impl.server.probes import ask, run_program
 from splitbrain.impl.settings.load import load
 from tests.impl.http.conftest import Api
 
@@ -288,6 +289,18 @@ async def test_whatever_a_check_is_told_to_ask_it_finds_something(
         await eventually(lambda: not _runs("sleep", SECONDS), "no process stays")
     finally:
         disk.close()
+
+
+async def test_a_script_that_is_cancelled_while_it_starts_leaves_no_process(eventually: Any) -> None:
+    script = asyncio.ensure_future(run_program(("sh", "-c", f"sleep {SECONDS} & exit 0")))
+    deadline = time.monotonic() + 60
+    for _ in range(2):  # enough to start the process, but not to finish waiting for its pipes
+        await asyncio.sleep(0)
+    while not _runs("sleep", SECONDS):  # blocks the loop, as a busy machine does
+        assert time.monotonic() < deadline
+    script.cancel()
+    await asyncio.wait([script])
+    await eventually(lambda: not _runs("sleep", SECONDS), "no process stays")
 
 
 def _runs(*command: str) -> bool:
