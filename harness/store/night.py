@@ -55,7 +55,7 @@ _LOCK_SECONDS = 1.0
 class RunRecord(msgspec.Struct, kw_only=True):
     """One run of an entry."""
 
-    folder: paths.RunPath | None = None
+    folder: str | None = None
     """In the store, relative to it; None if its process died before there was one."""
     seed: int | None = None
     outcome: Outcome | None = None
@@ -162,11 +162,22 @@ def earlier(root: Path) -> list[NightRecord]:
 def read(folder: Path) -> NightRecord:
     """The record of a night, as it is now (rule 2). Raises StoreError; FileNotFoundError if there is none."""
     before = goes_on(folder)
-    record = store.read(folder / "night.json", NightRecord)
+    record = _load(folder)
     if not before:  # (who ended after this question may have left a record that says so)
         for entry in record.entries:
             if entry.state == "running":
                 entry.state, entry.reason = "interrupted", "the night was killed"
+    return record
+
+
+def _load(folder: Path) -> NightRecord:
+    path = folder / "night.json"
+    record = store.read(path, NightRecord)
+    for run in (run for entry in record.entries for run in entry.runs if run.folder is not None):
+        try:
+            msgspec.convert(run.folder, paths.RunPath)
+        except msgspec.ValidationError:
+            raise StoreError(f"{path}: {run.folder!r:.80} is not the name of a run in the store") from None
     return record
 
 
@@ -196,7 +207,7 @@ class Keeper:
             raise StoreError(f"{folder}: this night is running in another process")
         try:
             # Not before: whoever had the lock may have written until then.
-            self.record = record or store.read(folder / "night.json", NightRecord)
+            self.record = record or _load(folder)
             self.save()
         except StoreError:
             self.close()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import stat
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -52,9 +53,16 @@ def check(path: Path) -> Path:
         raise StoreError(
             f"{path}: it is a link that leaves its directory; if you trust this store, add --trust"
         )
-    if os.path.exists(path) and not (os.path.isfile(path) or os.path.isdir(path)):
+    if _can_block(path):
         raise StoreError(f"{path}: it is not a regular file")
     return path
+
+
+def _can_block(path: Path) -> bool:
+    try:
+        return stat.S_IFMT(path.stat().st_mode) in (stat.S_IFIFO, stat.S_IFCHR, stat.S_IFBLK)
+    except OSError:
+        return False
 
 
 def check_entries(directory: Path) -> None:

@@ -136,6 +136,18 @@ def test_a_night_is_not_resumed_through_a_link(name, run, capsys):
     assert_untouched()
 
 
+def test_a_night_names_no_run_outside_its_store(run):
+    entry = night.EntryRecord(
+        system="", world="", workload="", nemesis="", seed=1, runs=[night.RunRecord(folder="../mine")]
+    )
+    plan = night.PlanRecord(path=None, text="")
+    record = night.NightRecord(started="", plan=plan, budget_seconds=0, versions={}, entries=[entry])
+    keeper = night.create(Path("store"), record)
+    keeper.close()
+    with pytest.raises(store.StoreError, match="not the name of a run"):
+        night.read(keeper.folder)
+
+
 def test_clean_deletes_nothing_behind_a_link(run):
     elsewhere = shutil.copytree(run, Path("elsewhere") / STAMP)
     link(Path("store/linked"), "elsewhere")
