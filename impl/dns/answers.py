@@ -46,8 +46,8 @@ from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Instance, Node
 from splitbrain.impl.features.query.execution import Asked, Execute
 from splitbrain.impl.formats.durations import parse_duration
+from splitbrain.impl.http.backend import Tokens
 from splitbrain.impl.requests import Inquiry, Options, Reply, RequestFailed
-from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.server.routing import NO_PATH
 from splitbrain.impl.state import Query
 
@@ -88,7 +88,7 @@ class Agent(Protocol):
     def config(self) -> AgentConfig: ...
 
     @property
-    def tokens(self) -> AgentTokens: ...
+    def tokens(self) -> Tokens: ...
 
     async def request(self, request: Query[Result] | Inquiry[Result], options: Options) -> Reply[Result]: ...
 

@@ -6,6 +6,9 @@ The log and the snapshot carry their versions in their headers (`impl.storage.fo
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import Any
+
 import msgspec
 
 from splitbrain.impl.formats.versions import describe_newer, read_version
@@ -13,7 +16,7 @@ from splitbrain.impl.ports import Disk
 from splitbrain.impl.server import agent_tokens, bootstrap, keyring, local, recovery
 from splitbrain.impl.state import StateError
 
-FORMATS = {
+FORMATS: dict[str, tuple[int, Callable[..., Any]]] = {
     bootstrap.FILE: (bootstrap.FORMAT_VERSION, msgspec.msgpack.decode),
     recovery.KEPT: (recovery.FORMAT_VERSION, msgspec.msgpack.decode),
     local.FILE: (local.FORMAT_VERSION, msgspec.msgpack.decode),

@@ -13,6 +13,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
+from splitbrain.impl import records
 from splitbrain.impl.acl.authority import Authority, Denied
 from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.features import catalog, coordinate, health, kv, mesh, near, sessions, txn, usage
@@ -93,7 +94,7 @@ def _may_see_session(authority: Authority, session: sessions.Session) -> bool:
     return authority.may(READ, "session", session.node)
 
 
-def _may_see_place(authority: Authority, place: near.Place) -> bool:
+def _may_see_place(authority: Authority, place: records.Place) -> bool:
     return authority.may(READ, "node", place.node)
 
 
