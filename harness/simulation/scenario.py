@@ -188,7 +188,11 @@ def read(path: Path) -> Scenario:
     except (NotText, limits.LimitExceeded, limits.InvalidSetting) as error:
         raise BrokenScenario(str(error)) from error
     except msgspec.MsgspecError as error:
-        raise BrokenScenario(f"{path}: {error}") from error
+        offset = re.search(r" \(byte (\d+)\)$", str(error))
+        if offset is None:
+            raise BrokenScenario(f"{path}: {error}") from error
+        line = data.count(b"\n", 0, int(offset[1])) + 1
+        raise BrokenScenario(f"{path}:{line}: {str(error).removesuffix(offset[0])}") from error
     for wrong in _wrong(scenario):
         raise BrokenScenario(f"{path}: {wrong}")
     return scenario

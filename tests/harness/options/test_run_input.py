@@ -78,6 +78,7 @@ def test_a_pasted_character_in_a_plan_is_named(tmp_path):
 SCENARIOS = {
     "newer": ('"version": 99', "use the newer version"),
     "newer fields": ('"novel": 1, "nodes": ["a"], "version": 99', "use the newer version"),
+    "syntax": ('"nodes": 5,', "scenario.json:3: JSON is malformed"),
     "unknown field": ('"novel": 1', "unknown field `novel`"),
     "deep": (f'"operations": [[0, 0, "write", "k", {DEEP}]]', "100 levels"),
     "number": (f'"operations": [[0, 0, "write", "k", {"9" * 5000}]]', "1,000 digits"),

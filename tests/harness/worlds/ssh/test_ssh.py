@@ -70,6 +70,10 @@ def test_the_same_suite_runs_on_hosts(
     command += ["--nemesis=partition", "--workload=register", f"--store={tmp_path}", *options]
     done = subprocess.run(lab.inside(command), cwd=ROOT, capture_output=True, text=True, check=False)
     assert summary in done.stdout, done.stdout + done.stderr
+    before_faults, main_phase, _ = done.stdout.partition(" s  main ")
+    assert main_phase, done.stdout
+    for host in hosts.read(str(lab.config)):
+        assert host.describe() in before_faults, done.stdout
 
 
 # --- Ways to a host
