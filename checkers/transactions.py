@@ -89,7 +89,13 @@ class Transactions:
 
     def _command(self) -> list[str]:
         if self.command is None:
-            command = [sys.executable, "-m", "splitbrain.checkers.elle", f"--anomalies={','.join(ANOMALIES)}"]
+            command = [
+                sys.executable,
+                "-P",
+                "-m",
+                "splitbrain.checkers.elle",
+                f"--anomalies={','.join(ANOMALIES)}",
+            ]
             if self.initial is not FOUND_OUT:
                 command.append(f"--initial={edn.dumps(self.initial)}")
             return command

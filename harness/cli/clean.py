@@ -9,7 +9,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.cli._output import USAGE_ERROR, complain, say
+from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR, complain, say
+from splitbrain.harness.terminal import printable
 
 
 def add(commands: argparse._SubParsersAction[Any]) -> None:
@@ -30,7 +31,7 @@ def add(commands: argparse._SubParsersAction[Any]) -> None:
 
 def _clean(options: argparse.Namespace) -> int:
     from splitbrain.harness import index
-    from splitbrain.harness.store import LOCK, file_locks, runs
+    from splitbrain.harness.store import LOCK, NewerFormat, file_locks, formats, runs
 
     if options.machines:
         return _clean_machines(options.hosts)
@@ -40,6 +41,11 @@ def _clean(options: argparse.Namespace) -> int:
     if not options.store.is_dir():
         complain(f"splitbrain clean: {options.store}: there is no such folder")
         return USAGE_ERROR
+    try:
+        formats.check_store(options.store)
+    except NewerFormat as error:
+        complain(printable(f"splitbrain clean: {error}; nothing was deleted"))
+        return BROKEN_INPUT
     seen: dict[str, int] = {}
     for directory in runs(options.store):  # the newest first
         test = directory.parent.name
@@ -49,7 +55,7 @@ def _clean(options: argparse.Namespace) -> int:
             say(f"deleted {directory}")
     for folder in [options.store, *options.store.iterdir()]:
         link = folder / "latest"
-        if link.is_symlink() and not link.exists():
+        if (folder == options.store or not folder.is_symlink()) and link.is_symlink() and not link.exists():
             link.unlink()
     if index.exists(options.store):
         index.refresh(options.store, sys.stderr, again=True)  # without links to what is gone

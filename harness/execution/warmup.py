@@ -45,7 +45,7 @@ class Ahead:
         path = os.pathsep.join([str(ROOT), *filter(None, sys.path)])
         try:
             self._process = subprocess.Popen(
-                [sys.executable, "-m", "splitbrain.harness.execution.warmup", *missing],
+                [sys.executable, "-P", "-m", "splitbrain.harness.execution.warmup", *missing],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,

@@ -84,7 +84,7 @@ class Process:
         path = os.pathsep.join([str(ROOT), *filter(None, sys.path)])
         with output.open("wb") as file:
             self._process = subprocess.Popen(
-                [sys.executable, "-m", "splitbrain.harness.night.work"],
+                [sys.executable, "-P", "-m", "splitbrain.harness.night.work"],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=file,

@@ -216,7 +216,7 @@ class OnEngine(OnDisks):
             attached = self._attach(
                 role,
                 self._own.name,
-                [sys.executable, "-m", "splitbrain.harness.worlds.docker.relay", "clients"],
+                [sys.executable, "-P", "-m", "splitbrain.harness.worlds.docker.relay", "clients"],
                 environment={**os.environ, "PYTHONPATH": str(ROOT)},
                 working_dir=os.getcwd(),
                 host=host,

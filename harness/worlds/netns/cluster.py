@@ -152,7 +152,7 @@ def _impossible(why: str) -> str:
 
 
 def _helper(argument: str) -> list[str]:
-    return [sys.executable, "-m", "splitbrain.harness.worlds.netns.hub", argument]
+    return [sys.executable, "-P", "-m", "splitbrain.harness.worlds.netns.hub", argument]
 
 
 def _helper_environment() -> dict[str, str]:
@@ -285,7 +285,7 @@ class NetnsCluster(OnDisks):
         request = {
             "op": "clients",
             "at": None if at is None else self._index[at],
-            "argv": [sys.executable, "-m", client_proxy.MODULE],
+            "argv": [sys.executable, "-P", "-m", client_proxy.MODULE],
             "env": _helper_environment(),
         }
         ours, theirs = socket.socketpair()

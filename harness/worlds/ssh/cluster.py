@@ -577,7 +577,7 @@ class SshCluster(OnDisks):
         ours, theirs = socket.socketpair()
         with theirs, log.open("ab") as file:
             self._local = subprocess.Popen(  # noqa: ASYNC220 (a moment, once)
-                [sys.executable, "-m", client_proxy.MODULE, str(theirs.fileno())],
+                [sys.executable, "-P", "-m", client_proxy.MODULE, str(theirs.fileno())],
                 env={**os.environ, "PYTHONPATH": str(ROOT)},
                 pass_fds=[theirs.fileno()],
                 stdin=subprocess.DEVNULL,

@@ -168,7 +168,7 @@ def _get_wheels(kind: Mapping[str, Any], wanted: Sequence[str], folder: str) -> 
         platforms.append(f"manylinux2014_{kind['machine']}")
     else:  # Python does not tell which musl it is
         platforms = [f"musllinux_1_{number}_{kind['machine']}" for number in (2, 1)]
-    command = [sys.executable, "-m", "pip", "download", "--quiet", "--disable-pip-version-check"]
+    command = [sys.executable, "-P", "-m", "pip", "download", "--quiet", "--disable-pip-version-check"]
     command += ["--only-binary=:all:", f"--python-version={major}.{minor}", "--implementation=cp"]
     command += [f"--platform={one}" for one in platforms]
     done = subprocess.run(

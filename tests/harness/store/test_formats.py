@@ -15,7 +15,7 @@ SAMPLE = Path(__file__).parents[1] / "execution" / "stored" / "replay-format-2"
 RUN = "store/register-scenario/20260101T000000"
 NIGHT = "store/nights/20260102T000000"
 
-OF_STORE = [["index"], ["compare", RUN, RUN], ["serve", "--port=0"]]
+OF_STORE = [["index"], ["clean"], ["compare", RUN, RUN], ["serve", "--port=0"]]
 OF_RUN = [
     ["check", RUN],
     ["check", "--model=cas-register", RUN],
