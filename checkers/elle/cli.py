@@ -167,7 +167,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _understood(parser: argparse.ArgumentParser, parsed: argparse.Namespace) -> Options:
-    from splitbrain.checkers.catalogue import holding
+    from splitbrain.checkers._common.initial_option import holding
     from splitbrain.checkers.elle import consistency
 
     models, anomalies = _names(parsed.consistency_models), _names(parsed.anomalies)
