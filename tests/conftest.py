@@ -17,11 +17,11 @@ HERE = Path(__file__).parent
 GROUPS = (
     "checkers/elle",
     "checkers",
-    "worlds/docker",
-    "worlds/ssh",
-    "report/test_browser.py",
-    "index/test_browser.py",
-    "simulation/test_sweep.py",
+    "harness/worlds/docker",
+    "harness/worlds/ssh",
+    "harness/report/test_browser.py",
+    "harness/index/test_browser.py",
+    "harness/simulation/test_sweep.py",
 )
 """Folders and files whose tests share something that is dear to start, or to compile, and one with a test
 that takes long. They come first: the others fill the gaps."""
