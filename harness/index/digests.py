@@ -87,6 +87,8 @@ every node serves; detection: of the failure that took longest to be noticed.)""
 
 def digest(run: str, night: str, test: TestRecord, results: Results) -> Digest:
     """What is kept of a run."""
+    if _is_allowed_staleness(test, results):
+        results = msgspec.structs.replace(results, outcome="allowed")
     return Digest(
         format=formats.DIGEST,
         run=run,
@@ -103,6 +105,18 @@ def digest(run: str, night: str, test: TestRecord, results: Results) -> Digest:
         seconds=round(results.seconds, 3),
         operations=results.operations,
         figures=_measured(results),
+    )
+
+
+def _is_allowed_staleness(test: TestRecord, results: Results) -> bool:
+    """Return whether the first release, which had no `allowed`, called unpromised freshness `invalid`."""
+    failed = {verdict.checker for verdict in results.verdicts if verdict.valid != "valid"}
+    return (
+        test.said is None
+        and test.promise.startswith("Nothing about freshness")
+        and results.outcome == "invalid"
+        and failed == {"linearizable"}
+        and not results.problems
     )
 
 

@@ -44,6 +44,12 @@ def test_the_index_has_the_stored_verdict_of_each_run():
     assert {run: one.outcome for run, one in digests.read(Path("store")).items()} == expected
 
 
+def test_the_index_allows_the_stale_reads_of_the_first_release():
+    shutil.copytree(RELEASES / "ba1630d" / "stale-run", "store/register/20260101T000000")
+    assert main(["index"]) == 0
+    assert [one.outcome for one in digests.read(Path("store")).values()] == ["allowed"]
+
+
 def test_an_index_keeps_its_lines():
     old = (RELEASES / "d0c180e" / "runs.jsonl").read_text()
     shutil.copytree(RUNS / "replay-format-2", "store/replay/20270101T000000")
