@@ -6,13 +6,24 @@ Each adapter lists its own, as `KNOWN`, and `splitbrain survey` tries them all.
 from __future__ import annotations
 
 import shutil
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Literal, Protocol
 
-if TYPE_CHECKING:
-    from splitbrain.harness.store import Results
+if TYPE_CHECKING:  # clients import adapters on hosts that have only the standard library
+    from splitbrain.harness.verdict import Verdict
+
+
+class _Results(Protocol):
+    """The fields of `harness.store.Results` that are compared with a known result."""
+
+    @property
+    def outcome(self) -> str: ...
+    @property
+    def summary(self) -> str: ...
+    @property
+    def verdicts(self) -> Sequence[Verdict]: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +42,7 @@ class Known:
     short: bool = False
     """Whether it is quick and reliable enough to run on every change."""
 
-    def matches(self, results: Results) -> bool:
+    def matches(self, results: _Results) -> bool:
         """Whether a run shows this result."""
         said = [results.summary, *(one.summary for verdict in results.verdicts for one in verdict.evidence)]
         return results.outcome == self.expected and any(self.shown.lower() in one.lower() for one in said)

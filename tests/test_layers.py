@@ -1,0 +1,119 @@
+"""The source has no import cycle, and its directories import only downward.
+
+Imports inside functions count. So do those under `TYPE_CHECKING`, except in the simulator, whose loop,
+processes and network refer to each other's types.
+"""
+
+import re
+
+import pytest
+
+from tests.support.imports import ROOT, SOURCE, Import, all_imports, find_cycles, siblings
+
+# Each line may import only from the lines below it. A name without a directory is in `prefix`.
+LAYERS = {
+    "harness/": """
+        conftest.py test_promises.py
+        plugin.py
+        suite
+        cli
+        night
+        execution
+        simulation
+        index
+        options
+        assembly.py run trust
+        report /nemesis /workloads
+        /checkers registry.py store test.py
+        faults systems
+        generator worlds
+        __init__.py history
+        errors.py kernels limits.py terminal.py verdict.py workers /impl
+    """,
+    "harness/worlds/": """
+        docker netns ssh
+        real
+        node
+        conformance disk memory.py sim
+        __init__.py clocks links
+        attempts.py catalogue.py instants.py linux.py node_logs.py resources.py shapes.py skew.py
+    """,
+    "impl/": """
+        bugs
+        __main__.py
+        commands
+        program.py
+        dns simulation
+        server settings
+        features
+        http
+        telemetry
+        config.py requests.py
+        real_ports.py records.py
+        acl gossip net state storage watches
+        __init__.py formats ports.py raft tls version.py
+    """,
+}
+
+
+def heights(prefix):
+    lines = reversed(LAYERS[prefix].strip().splitlines())
+    return {
+        name[1:] if name.startswith("/") else prefix + name: height
+        for height, line in enumerate(lines)
+        for name in line.split()
+    }
+
+
+def checked_imports():
+    return [
+        found
+        for found in all_imports()
+        if not (
+            found.is_type_only and all(name.startswith("harness/worlds/sim/") for name in siblings(found))
+        )
+    ]
+
+
+def test_no_files_or_directories_import_each_other():
+    cycles = find_cycles(checked_imports())
+    assert not cycles, "\n\n".join("\n".join(str(step[0]) for step in cycle) for cycle in cycles)
+
+
+@pytest.mark.parametrize("prefix", LAYERS)
+def test_layers_import_only_downward(prefix):
+    height = heights(prefix)
+    entries = {
+        prefix + path.name
+        for path in (ROOT / prefix).iterdir()
+        if path.suffix == ".py" or any(path.glob("*.py"))
+    }
+    assert entries == {name for name in height if name.startswith(prefix)}
+    upward = []
+    for found in checked_imports():
+        source, target = siblings(found)
+        if source in height and height[source] <= height[target]:
+            upward.append(str(found))
+    assert not upward, "\n".join(upward)
+
+
+def test_a_cycle_is_found_between_directories_although_no_files_form_one():
+    there = Import("impl/a/one.py", 1, "impl/b/two.py", False)
+    back = Import("impl/b/three.py", 1, "impl/a/four.py", False)
+    assert find_cycles([there]) == []
+    (cycle,) = find_cycles([there, back])
+    assert sorted(cycle) == [[there], [back]]
+
+
+def test_the_tree_in_the_manual_lists_every_directory():
+    tree = (ROOT / "docs" / "architecture.md").read_text().partition("```text\n")[2].partition("```")[0]
+    listed, parents = set(), []
+    for indent, name in re.findall(r"^( *)([\w.]+)/ ", tree, re.MULTILINE):
+        parents[len(indent) // 2 :] = [name]
+        listed.add("/".join(parents))
+    packages = {
+        path.parent.relative_to(ROOT).as_posix()
+        for top in SOURCE
+        for path in (ROOT / top).rglob("__init__.py")
+    }
+    assert {name for name in listed if name.split("/")[0] in SOURCE} == packages
