@@ -31,8 +31,8 @@ _WEAKER_MODELS = {
 def restore_members() -> None:
     """Give systems `promise` and clusters `directory`."""
 
-    def init_subclass(cls: Any, **arguments: Any) -> None:
-        super(System, cls).__init_subclass__(**arguments)  # type: ignore[misc]
+    def init_subclass(cls: Any, /, **arguments: Any) -> None:
+        super(System, cls).__init_subclass__(**arguments)
         _bridge_promises(cls)
 
     System.__init_subclass__ = classmethod(init_subclass)  # type: ignore[assignment,method-assign]
@@ -42,7 +42,7 @@ def restore_members() -> None:
         cluster.directory = _directory  # type: ignore[union-attr]
 
 
-def _subclasses(base: type) -> Iterator[Any]:
+def _subclasses(base: Any) -> Iterator[Any]:
     for child in base.__subclasses__():
         yield child
         yield from _subclasses(child)

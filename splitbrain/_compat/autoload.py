@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import re
 from collections.abc import Generator
+from contextlib import contextmanager
 from typing import Any
 
 import pytest
@@ -33,22 +34,32 @@ def pytest_load_initial_conftests(
         from splitbrain.harness.options import names
 
         if ours := sorted(unknown & {f"--{name}" for name in names()}):
-            try:
+            with _explaining_conflicts(f"{ours[0]} is an option"):
                 load(early_config.pluginmanager)
                 parser.parse_known_args([])  # some versions of pytest notice a conflict only here
-            except (ValueError, argparse.ArgumentError) as error:
-                raise pytest.UsageError(
-                    f"{ours[0]} is an option of splitbrain, but this suite or another plugin defines one of "
-                    f"its other options ({error}): rename that option, or use `splitbrain test`"
-                ) from error
     return result
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     """Load the plugin for the first test that asks for its fixture."""
     manager = metafunc.config.pluginmanager
-    if _FIXTURE in metafunc.fixturenames and not is_loaded(manager) and (plugin := load(manager)):
+    if _FIXTURE not in metafunc.fixturenames or is_loaded(manager):
+        return
+    with _explaining_conflicts(f"{_FIXTURE} is a fixture"):
+        plugin = load(manager)
+    if plugin:
         plugin.pytest_generate_tests(metafunc)  # pytest listed this hook's implementations before the load
+
+
+@contextmanager
+def _explaining_conflicts(cause: str) -> Generator[None, None, None]:
+    try:
+        yield
+    except (ValueError, argparse.ArgumentError) as error:
+        raise pytest.UsageError(
+            f"{cause} of splitbrain, but this suite or another plugin also defines one of splitbrain's "
+            f"options ({error}): rename that option, or use `splitbrain test`"
+        ) from None
 
 
 @pytest.hookimpl(wrapper=True)
