@@ -143,6 +143,7 @@ MOVED = {
 """Modules: old path to new path."""
 
 MOVED_NAMES = {
+    "checkers.linearizability._zones.select": "checkers._common.register_kernels.select",
     "harness.cli.checkers_here": "harness.assembly.checkers_here",
     "harness.cli.checkers_of": "harness.assembly.checkers_of",
     "harness.cli.test_of": "harness.assembly.test_of",
