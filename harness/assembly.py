@@ -296,12 +296,16 @@ def _checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
 
 def unpromised(test: Test) -> str | None:
     """That the system promises nothing of the workload; None if it does."""
+    from splitbrain.harness.store.spec import node_names
+
     if test.promise is not None:
         return None
     promised = ", ".join(test.system.promises(test.options)) or "nothing at all"
     many = test.options.datacenters > 1
     if test.system.datacenters_max > 1 and test.workload.name in test.system.promises(
-        replace(test.options, datacenters=1 if many else 2)
+        replace(test.options, datacenters=1)
+        if many
+        else replace(test.options, datacenters=2, nodes=tuple(node_names(2 * len(test.nodes), 2)))
     ):
         kept = "one datacenter: leave out --datacenters" if many else "several: add --datacenters=3"
         return f"{test.system.name} promises {test.workload.name} only of {kept}"

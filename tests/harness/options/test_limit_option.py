@@ -53,6 +53,12 @@ def test_an_endless_schedule_of_faults_is_refused(tmp_path, capsys, times):
     assert "the schedule of faults exceeds the limit" in capsys.readouterr().err
 
 
+def test_a_single_node_is_told_that_a_workload_needs_several_datacenters(tmp_path, capsys):
+    (tmp_path / "night.toml").write_text('[[runs]]\nworld = "sim"\nnodes = 1\nworkload = "coordinates"\n')
+    assert main(["night", str(tmp_path / "night.toml"), "--list", f"--store={tmp_path}"]) == 0
+    assert "add --datacenters=3" in capsys.readouterr().out
+
+
 def test_a_run_without_faults_may_be_endless(tmp_path):
     assert list_plan(tmp_path, "time-limit = 1e9") == 0
 
