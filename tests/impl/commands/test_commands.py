@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from prometheus_client.parser import text_string_to_metric_families
 
 from splitbrain.impl.commands import commands
 
@@ -170,6 +171,16 @@ def test_figures_have_consuls_names(typed: Any, agent: Any) -> None:
     text = agent("/v1/agent/metrics?format=prometheus").decode()
     assert "# TYPE consul_raft_apply counter\nconsul_raft_apply " in text
     assert re.search(r'^consul_api_http_count\{method="PUT",path="v1_kv_"\} \d+$', text, re.MULTILINE)
+
+
+def test_prometheus_own_parser_reads_the_metrics(typed: Any, agent: Any) -> None:
+    typed("kv", "put", "scraped", "1")
+    families = list(text_string_to_metric_families(agent("/v1/agent/metrics?format=prometheus").decode()))
+    by_name = {family.name: family for family in families}
+    assert len(by_name) == len(families), "the samples of a metric must be adjacent"
+    assert {family.type for family in families} == {"counter", "gauge", "summary"}
+    assert [sample.value for sample in by_name["consul_server_isLeader"].samples] == [1]
+    assert {"method": "PUT", "path": "v1_kv_"} in [one.labels for one in by_name["consul_api_http"].samples]
 
 
 def test_servers_are_looked_after_as_the_operator_says(typed: Any) -> None:
