@@ -16,9 +16,10 @@ Does not verify
 Crashed operations
     A crashed enqueue may have put its element in, or not: it is *recovered* if it is delivered, and never
     lost. A crashed dequeue may have taken one element: so many of those that are missing do not count as
-    lost. A crashed drain may have taken any: then nothing is lost for certain. Acknowledged elements that are
-    missing but that nobody looked for (the queue was never found empty after them) make the verdict unknown,
-    as do those that crashed dequeues may have taken, if nothing worse is found.
+    lost. One that ends with the value `{"received": x}` got x and no other element: x is not lost, and is no
+    duplicate if it comes again. A crashed drain may have taken any: then nothing is lost for certain.
+    Missing elements make the verdict unknown if the queue was never found empty after them, or if crashed
+    dequeues may have taken them.
 Algorithm and source
     Counting, as Jepsen's `checker/total-queue`; for the order, a sweep over the enqueues from the last to the
     first with the earliest delivery of those that came later.
@@ -159,19 +160,25 @@ class _Queue:
         found_empty = drains | np.array([result is None for result in results], np.bool_)
         self.empty_row = rows[done][found_empty]
         """Those after which the queue had been empty."""
-        self.crashed = int(((f == "dequeue") & (outcome >= INFO)).sum())
-        """Dequeues that may have taken one element each."""
+        doubtful = history.results(operations.take(rows[(f == "dequeue") & (outcome >= INFO)]))
+        received = [one["received"] for one in doubtful if isinstance(one, dict) and "received" in one]
+        self.crashed = len(doubtful) - len(received)
+        """Dequeues that may have taken one unknown element each."""
         self.unclear = bool(((f == "drain") & (outcome >= INFO)).any())
         """Whether anything may have been taken."""
 
         values = history.arguments(operations.take(self.put_row))
         values += [element for elements in delivered for element in elements]
+        certain = len(values)
+        values += received
         ids = ids_of(values)
         self.elements = int(ids.max(initial=-1)) + 1
         self.values = [values[at] for at in np.unique(ids, return_index=True)[1].tolist()]
         """By element."""
-        self.put, self.taken = ids[: len(self.put_row)], ids[len(self.put_row) :]
+        self.put, self.taken = ids[: len(self.put_row)], ids[len(self.put_row) : certain]
         """The element that each enqueue puts in, that each delivery delivers; a drain is several."""
+        self.received = np.bincount(ids[certain:], minlength=self.elements)
+        """By element, how often it reached a client whose acknowledgement is in doubt."""
         self.acknowledged = operations.outcome[self.put_row] == OK
 
     # What follows is by element.
@@ -211,7 +218,7 @@ class _Queue:
     @cached_property
     def missing(self) -> _Ints:
         """How often it was acknowledged and not delivered."""
-        missing: _Ints = np.maximum(self.supply - self.deliveries, 0)
+        missing: _Ints = np.maximum(self.supply - self.deliveries - self.received, 0)
         return missing
 
     @cached_property

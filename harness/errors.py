@@ -19,7 +19,17 @@ class Disconnected(Refused):
 
 
 class Indeterminate(Exception):
-    """The operation may have taken effect, or still may. It is recorded as `info`; the client is closed."""
+    """The operation may have taken effect, or still may. It is recorded as `info`; the client is closed.
+
+    `received` is what the client had already got, such as a message whose acknowledgement timed out. The
+    `info` then has the value `{"received": received}`.
+    """
+
+    received: object = None  # for subclasses that do not call this constructor
+
+    def __init__(self, *args: object, received: object = None) -> None:
+        super().__init__(*args)
+        self.received = received
 
 
 class ClientError(Exception):

@@ -433,7 +433,8 @@ class Interpreter:
             ended: _End = "fail", operation.value, str(refusal) or "refused"
             return ended, not isinstance(refusal, Disconnected)
         except Indeterminate as doubt:
-            return ("info", operation.value, str(doubt) or "indeterminate"), False
+            value = operation.value if doubt.received is None else {"received": doubt.received}
+            return ("info", value, str(doubt) or "indeterminate"), False
         except TimeoutError:
             return ("info", operation.value, f"no answer within {self._operation_timeout:g} s"), False
         except SetupError as mistake:  # it says itself what to mend

@@ -124,7 +124,10 @@ class Queueing(Protocol):
     async def enqueue(self, queue: str, element: Any) -> None: ...
 
     async def dequeue(self, queue: str) -> Any:
-        """Take an element that nobody else gets any more; None if the queue is empty."""
+        """Remove an element from the queue and return it; None if the queue is empty.
+
+        If an element arrived and its acknowledgement is in doubt, raise `Indeterminate(received=element)`.
+        """
         ...
 
 

@@ -32,6 +32,8 @@ QUEUES = ("queue", "probe")
 before anybody asks."""
 BUCKET = "keys"
 REPLICAS = ("1", "3", "5")
+REQUEST_SECONDS = 2.5
+"""Shorter than an operation's timeout, so that the client can report what it had received."""
 ACK_SECONDS = 2.0
 """An element that was handed out and not acknowledged for so long is handed out again."""
 WAIT_SECONDS = 0.5
@@ -207,7 +209,7 @@ class NatsClient:
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection
-        self._streams = connection.jetstream(timeout=2.5)
+        self._streams = connection.jetstream(timeout=REQUEST_SECONDS)
         self._bucket: Any = None
 
     async def create(self, replicas: int, direct: bool) -> None:
@@ -238,9 +240,13 @@ class NatsClient:
             raise Refused(str(error)) from error
         if message is None:
             return None
-        with outcomes():
-            await message.ack_sync(timeout=5)
-        return json.loads(message.data)
+        element = json.loads(message.data)
+        try:
+            with outcomes():
+                await message.ack_sync(timeout=REQUEST_SECONDS)
+        except Indeterminate as error:
+            raise Indeterminate(str(error), received=element) from error
+        return element
 
     async def _next(self, queue: str) -> Any:
         """Return the next message, or None if the server reports that there is none.

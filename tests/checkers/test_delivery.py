@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from splitbrain.checkers.delivery import Delivery, Guarantee, Order, delivery
+from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness.history import History
 from splitbrain.harness.verdict import Verdict
 
@@ -156,3 +157,25 @@ def test_promises_are_named_on_the_command_line() -> None:
     assert delivery("total,at-least-once") == Delivery("at-least-once", "total")
     with pytest.raises(ValueError, match="no promise 'always' of delivery; there are exactly-once, "):
         delivery("always")
+
+
+@pytest.mark.parametrize(
+    ("doubtful", "drained", "valid"),
+    [
+        (None, [2], "unknown"),
+        ({"received": 1}, [2], "valid"),
+        ({"received": 1}, [1, 2], "valid"),
+        (None, [1], "unknown"),
+        ({"received": 1}, [1], "invalid"),
+    ],
+)
+def test_a_dequeue_that_names_what_it_received_excuses_only_that_element(recorded, doubtful, drained, valid):
+    rows = enqueue(0, 1), enqueue(1, 2), dequeue(2, doubtful, outcome="info"), drain(3, *drained)
+    found = verdict(recorded, *rows)
+    assert found.valid == valid
+    assert kinds(found) == ["lost"] * (valid == "invalid")
+
+
+def test_the_linearizable_queue_takes_such_a_dequeue_as_one_of_unknown_outcome(recorded):
+    rows = enqueue(0, 1) + enqueue(1, 2) + dequeue(2, {"received": 1}, outcome="info") + dequeue(3, 2, 8)
+    assert Linearizable("queue").check(recorded(*rows)).valid == "valid"

@@ -103,7 +103,7 @@ class _Clients:
             kind = "disconnected" if isinstance(error, Disconnected) else "refused"
             answer = pickle.dumps((kind, str(error)))
         except Indeterminate as error:
-            answer = pickle.dumps(("indeterminate", str(error)))
+            answer = pickle.dumps(("indeterminate", (str(error), error.received)))
         except (Exception, SystemExit) as error:  # some libraries exit
             answer = pickle.dumps(("failed", raised(error)))
         length = CALL_BYTES + len(answer)

@@ -26,7 +26,6 @@ MODULE = "splitbrain.harness.worlds.node.client_host"
 _OUTCOMES = {
     "refused": Refused,
     "disconnected": Disconnected,
-    "indeterminate": Indeterminate,
     "failed": ClientError,
 }
 
@@ -128,6 +127,8 @@ class ClientHost:
                     outcome, value = "failed", f"its answer cannot be understood here: {raised(error)}"
                 if outcome == "ok":
                     answer.set_result(value)
+                elif outcome == "indeterminate":
+                    answer.set_exception(Indeterminate(value[0], received=value[1]))
                 else:
                     answer.set_exception(_OUTCOMES[outcome](value))
         except (asyncio.IncompleteReadError, ConnectionResetError):

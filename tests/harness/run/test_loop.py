@@ -665,3 +665,15 @@ def test_a_history_that_cannot_be_written_stops_the_run_after_healing(
     with pytest.raises(Unwritable, match=r"history.jsonl: No space left on device"):
         asyncio.run(bench.start())
     assert bench.world.closed
+
+
+def test_an_info_records_what_the_client_had_received(bench):
+    async def perform(kv, operation):
+        raise Indeterminate("no acknowledgement", received=0)
+
+    bench.workload.perform = perform
+    bench.change(time_limit=0.05)
+    bench.test.system.recovery_bound = lambda options: 0.0
+    _, history = bench.drive()
+    values = [op.value for op in history.ops if op.type == "info" and op.error == "no acknowledgement"]
+    assert values and all(value == {"received": 0} for value in values)

@@ -62,3 +62,12 @@ def test_a_destroyed_stream_is_an_empty_queue(
     else:
         with pytest.raises(Refused):
             asyncio.run(client.dequeue("queue"))
+
+
+def test_a_message_whose_acknowledgement_times_out_is_reported_as_received():
+    timeout = pytest.importorskip("nats.errors").TimeoutError
+    message = SimpleNamespace(reply="ack", data=b"7", ack_sync=AsyncMock(side_effect=timeout))
+    client = NatsClient(SimpleNamespace(request=AsyncMock(return_value=message), jetstream=lambda **_: None))
+    with pytest.raises(Indeterminate) as doubt:
+        asyncio.run(client.dequeue("queue"))
+    assert doubt.value.received == 7

@@ -9,6 +9,8 @@ import threading
 import time
 from typing import Any
 
+from splitbrain import Indeterminate
+
 OPEN: list[object] = []
 """What was connected, and not closed."""
 
@@ -32,6 +34,9 @@ class Blocking:
 
     def error_as_value(self) -> Any:
         return TwoArguments(1, "no")
+
+    def doubts(self):
+        raise Indeterminate("no acknowledgement", received=[7])
 
     def exits(self) -> None:
         sys.exit("fatal")

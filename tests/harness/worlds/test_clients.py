@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from splitbrain import Indeterminate
 from splitbrain.harness.worlds import ClientError
 from splitbrain.harness.worlds.netns.cluster import Netns
 from splitbrain.harness.worlds.real.client_proxy import MODULE, ClientHost
@@ -122,6 +123,15 @@ def test_a_client_is_closed_on_the_thread_that_made_it_once_that_is_free(tmp_pat
         await give_up(client.sleep(0.5))
         await client.close()
         await becomes(watcher.open_connections, 0)
+
+    on_host(tmp_path, body)
+
+
+def test_what_a_client_received_before_its_doubt_reaches_the_harness(tmp_path):
+    async def body(host):
+        with pytest.raises(Indeterminate, match="no acknowledgement") as doubt:
+            await (await host.make(odd.Blocking, ())).doubts()
+        assert doubt.value.received == [7]
 
     on_host(tmp_path, body)
 
