@@ -40,6 +40,8 @@ _IGNORED_SUFFIXES = (
     ".rst",
 )
 _SECTION = re.compile(r"\[([^\s:\]]+)(?::(\w+))?\]\s*(?:[#;].*)?")
+_BEFORE_SEMICOLON = re.compile(r"""(?:\\.|"(?:\\.|[^"\\])*"|'[^']*'|[^"'\\])*?\s(?=;)""")
+"""A host's line up to a semicolon that starts a word. Inside a word, Ansible takes one for text."""
 _YAML_START = re.compile(r"""---|%YAML|\{|- |(?:[^\s:=]+|"[^"]*"|'[^']*') *:(?:\s|$)""")
 _YAML_NODES_MAX = 50_000
 _YAML_NESTING_MAX = 64
@@ -153,10 +155,11 @@ def _parse_host_line(inventory: Inventory, line: str, group: str, where: str, *,
 
     In a plain list, which shows no sign of Ansible, an unknown option or a repeated host is a mistake.
     """
-    lexer = shlex.shlex(line, posix=True)
+    before_comment = _BEFORE_SEMICOLON.match(line)
+    lexer = shlex.shlex(before_comment[0] if before_comment else line, posix=True)
     lexer.whitespace_split = True
     lexer.whitespace += "\xa0"  # pasted from a web page
-    lexer.commenters = "#;"
+    lexer.commenters = "#;" if is_plain else "#"
     variables: Variables = {}
     try:
         pattern = lexer.get_token() or ""

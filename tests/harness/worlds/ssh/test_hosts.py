@@ -305,3 +305,8 @@ def test_the_command_prints_hosts_and_notes_apart(tmp_path, capsys) -> None:
     options.hosts = "hosts.ini"
     assert options.run(options) == 65
     assert "there is no such file" in capsys.readouterr().err
+
+
+def test_a_semicolon_inside_a_value_is_no_comment(tmp_path: Path) -> None:
+    (tmp_path / "i").write_text("[db]\na x=1;2 y='3 ;4' ansible_host=192.0.2.1 ;it's ansible_port=1\n")
+    assert listed(str(tmp_path / "i")) == "a me@192.0.2.1:22"
