@@ -67,7 +67,7 @@ def parse(inventory: Inventory, path: Path, text: str) -> None:
 def list_directory(directory: Path) -> Iterator[Path]:
     """Yield the files of an inventory directory, in the order in which Ansible reads them."""
     for path in _walk(directory):
-        if not path.name.endswith(_IGNORED_SUFFIXES):
+        if not any(part.endswith(_IGNORED_SUFFIXES) for part in path.relative_to(directory).parts):
             yield path
 
 
@@ -79,7 +79,8 @@ def load_variables(directory: Path, name: str, notes: list[str]) -> Variables:
         return {}
     variables: Variables = {}
     for file in _walk(path) if path.is_dir() else [path]:
-        if file == path or file.suffix in _YAML_SUFFIXES:
+        is_set_aside = any(parent.suffix for parent in file.relative_to(path).parents)  # old.bak/main.yml
+        if file == path or (file.suffix in _YAML_SUFFIXES and not is_set_aside):
             text = read_text(file)
             _refuse_vault(file, text)
             variables |= _to_variables(_load_yaml(file, text, notes), str(file))

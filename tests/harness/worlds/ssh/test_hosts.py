@@ -310,3 +310,11 @@ def test_the_command_prints_hosts_and_notes_apart(tmp_path, capsys) -> None:
 def test_a_semicolon_inside_a_value_is_no_comment(tmp_path: Path) -> None:
     (tmp_path / "i").write_text("[db]\na x=1;2 y='3 ;4' ansible_host=192.0.2.1 ;it's ansible_port=1\n")
     assert listed(str(tmp_path / "i")) == "a me@192.0.2.1:22"
+
+
+def test_backup_directories_are_not_read(tmp_path: Path) -> None:
+    files = {"hosts": "[db]\na", "old.bak/hosts": "[db]\nb", "group_vars/db/old.bak/x.yml": "ansible_port: 3"}
+    for name, text in files.items():
+        (tmp_path / "d" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "d" / name).write_text(text)
+    assert listed(str(tmp_path / "d")) == "a me@a:22"
