@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.ssh import openssh, ssh_config
+from splitbrain.harness.worlds.ssh import inventory_files, openssh, ssh_config
 from splitbrain.harness.worlds.ssh.host import Host
 from splitbrain.harness.worlds.ssh.host_files import check_count, quote, read_text
 from splitbrain.harness.worlds.ssh.inventory_hosts import Candidate, InventoryHosts
@@ -107,7 +107,7 @@ class _Reader:
 
     def _read_file(self, path: Path, selection: Sequence[str]) -> list[Host]:
         text = None if path.is_dir() else read_text(path)
-        found = _SSH_OR_SECTION.search(text or "")
+        found = None if text is None or inventory_files.is_yaml(text) else _SSH_OR_SECTION.search(text)
         if text is not None and found and not found[0].endswith("[") and not text.startswith("#!"):
             return self._read_ssh_config(path, text, selection)
         inventory = InventoryHosts(path, text, self._notes)

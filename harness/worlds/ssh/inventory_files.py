@@ -51,17 +51,21 @@ _ITEMS_MAX = 100_000
 
 def parse(inventory: Inventory, path: Path, text: str) -> None:
     """Add an INI or YAML file to the inventory. Raises SetupError."""
-    lines = (line.strip() for line in text.split("\n"))
-    first = next((line for line in lines if line and line[0] not in "#;"), "")
     if text.startswith("#!") and (os.access(path, os.X_OK) or path.suffix in (".py", ".sh", ".rb")):
         raise SetupError(f"{path}: a dynamic inventory is not run. Export it: {EXPORT}")
     if path.suffix == ".toml":
         raise SetupError(f"{path}: an inventory in TOML is not read. Export it: {EXPORT}")
     _refuse_vault(path, text)
-    if _YAML_START.match(first):
+    if is_yaml(text):
         _parse_yaml(inventory, path, text)
     else:
         _parse_ini(inventory, path, text)
+
+
+def is_yaml(text: str) -> bool:
+    """Return whether the first line that is not a comment starts a YAML document."""
+    lines = (line.strip() for line in text.split("\n"))
+    return bool(_YAML_START.match(next((line for line in lines if line and line[0] not in "#;"), "")))
 
 
 def list_directory(directory: Path) -> Iterator[Path]:

@@ -318,3 +318,9 @@ def test_backup_directories_are_not_read(tmp_path: Path) -> None:
         (tmp_path / "d" / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / "d" / name).write_text(text)
     assert listed(str(tmp_path / "d")) == "a me@a:22"
+
+
+@pytest.mark.parametrize("line", ["host all all 0.0.0.0/0 md5", "include mime.types;", "Host example.org"])
+def test_text_in_a_yaml_variable_does_not_decide_the_format(tmp_path: Path, line: str) -> None:
+    (tmp_path / "i").write_text(f"all:\n  vars:\n    text: |\n      {line}\n  hosts:\n    a:\n")
+    assert listed(str(tmp_path / "i")) == "a me@a:22"
