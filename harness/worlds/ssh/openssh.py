@@ -176,6 +176,8 @@ class Resolver(ExitStack):
                 options, own_config, rest = parse_arguments(words[start + 1 :])
                 options += parse_arguments(rest[1:])[0]  # ssh accepts options after the destination, too
                 hop = parse_destination(_expand(rest[0], host, host.name), where)
+                if start and hop.destination in (host.name, host.hostname):
+                    continue  # another program's subcommand, as in `tsh proxy ssh %r@%h:%p`
                 # An ssh without -F does not read the file, but its author means the hosts declared there.
                 for file in dict.fromkeys([own_config, config]):
                     if file is None or file in self._texts or os.path.isfile(file):

@@ -324,3 +324,9 @@ def test_backup_directories_are_not_read(tmp_path: Path) -> None:
 def test_text_in_a_yaml_variable_does_not_decide_the_format(tmp_path: Path, line: str) -> None:
     (tmp_path / "i").write_text(f"all:\n  vars:\n    text: |\n      {line}\n  hosts:\n    a:\n")
     assert listed(str(tmp_path / "i")) == "a me@a:22"
+
+
+@pytest.mark.parametrize("command", ["tsh proxy ssh %r@%h:%p", "gcloud compute ssh %h"])
+def test_a_host_is_not_its_own_bastion(tmp_path: Path, command: str) -> None:
+    (tmp_path / "c").write_text(f"Host a b\n  ProxyCommand {command}\n")
+    assert listed(str(tmp_path / "c")) == "a me@a:22; b me@b:22"
