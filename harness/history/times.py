@@ -32,7 +32,7 @@ _DATE = re.compile(
         (?P<clock>[0-9]{1,2}:[0-9]{2}(?::[0-9]{2})?|[0-9]{6})(?:[.,](?P<fraction>[0-9]{1,40}))?
         \ ?(?P<zone>Z|UTC|GMT|[+-][0-9]{2}(?::?[0-9]{2})?)?
         # What Go and Java append to the offset: the zone's name, and the monotonic clock.
-        (?:(?<=[0-9])(?:\ [A-Z]{3,5}|\[[\w/+-]+\]))?(?:\ m=[+-][0-9.]+)?""",
+        (?:(?<=[0-9])(?:\ (?P<name>[A-Z]{3,5})|\[[\w/+-]+\]))?(?:\ m=[+-][0-9.]+)?""",
     re.VERBOSE | re.IGNORECASE,
 )
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -129,6 +129,8 @@ def _parse(time: Any) -> tuple[str, int | Decimal]:
     moment = datetime.fromisoformat(f"{day}T{'0' * (clock[1] == ':')}{clock}{offset}")
     seconds = (moment - _EPOCH) // timedelta(seconds=1)
     kind = ("a date" if match["day"] else "a time of day") + (" with a zone" if zone else " without a zone")
+    if match["name"] and not zone:  # CET and CEST differ, but a name does not determine its offset
+        kind = kind.replace("without a zone", f"in {match['name'].upper()}, without an offset")
     return kind, seconds * 10**9 + int((match["fraction"] or "")[:9].ljust(9, "0"))
 
 
