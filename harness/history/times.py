@@ -16,6 +16,7 @@ import re
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from itertools import pairwise
 from typing import Any
 
 from splitbrain.harness.history import BrokenHistory
@@ -86,7 +87,18 @@ def _parse_all(times: list[Any], broken: Callable[[int, str], BrokenHistory]) ->
         first = first or kind
         if kind != first:
             raise broken(at, f"the time {brief(time)} is {kind}, but the first is {first}: use one kind")
+    if first and first.startswith("a time of day"):
+        _check_midnight(times, broken)
     return first or "a number"
+
+
+def _check_midnight(times: Sequence[int | None], broken: Callable[[int, str], BrokenHistory]) -> None:
+    """Refuse times of day that go back by over half a day. Sorting would put the next day first."""
+    known = [(at, time) for at, time in enumerate(times) if time is not None]
+    for (_, before), (at, time) in pairwise(known):
+        if before - time > 12 * 3600 * 10**9:
+            why = "add the dates, or pass --ignore-field=time if the lines are in order"
+            raise broken(at, f"the time of day goes back by over 12 hours, as it does at midnight: {why}")
 
 
 def _check_points(times: Sequence[Any], broken: Callable[[int, str], BrokenHistory]) -> None:
