@@ -93,6 +93,8 @@ def _check_class(file: Path, kind: str, name: str, protocol: type) -> None:
         raise Untrusted(file, kind, name, f"is longer than {NAME_MAX} characters")
     if not colon:
         return
+    if not all(module.split(".")):  # Python would import `a` before it rejects `a.` or `a..b`
+        raise Untrusted(file, kind, name, "is not the name of a module")
     found = modules.find(module)
     if found is None:
         return  # the registry will report it, and has nothing to import

@@ -114,6 +114,13 @@ def test_check_needs_trust_for_a_workload_beside_the_run(run, module, ran, capsy
     assert ran.exists()
 
 
+def test_check_imports_no_package_of_a_malformed_module_name(ran, capsys):
+    stored_run("theirs", workload="theirs.adapter.:Work")
+    adapter("theirs/adapter.py", ran)
+    assert_refused(capsys, "check", "theirs")
+    assert not ran.exists()
+
+
 def test_check_uses_a_workload_in_the_directory_of_the_users_store(ran):
     stored_run(RUN, workload="mine:Work")
     adapter("mine.py", ran)
@@ -138,6 +145,8 @@ def test_a_built_in_model_does_not_put_the_current_directory_on_the_import_path(
         ("theirs/s.json", "theirs/code.py", "theirs.code"),
         ("theirs/failures/s.json", "theirs/code.py", "theirs.code"),
         ("theirs/s.json", "theirs/__init__.py", "theirs.missing"),
+        ("s.json", "theirs.py", "theirs."),
+        ("theirs/s.json", "theirs/code.py", "theirs.code..more"),
     ],
 )
 def test_a_scenario_imports_nothing_that_arrived_with_it(command, field, file, source, module, ran, capsys):
