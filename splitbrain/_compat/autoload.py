@@ -68,17 +68,17 @@ def pytest_report_header() -> Generator[None, list[Any], list[Any]]:
     results = yield
     for lines in results:
         if isinstance(lines, list):
-            lines[:] = filter(None, map(_without_splitbrain, lines))
+            lines[:] = [kept for line in lines for kept in _without_splitbrain(line)]
     return results
 
 
-def _without_splitbrain(line: str) -> str:
-    if not line.startswith("plugins: "):
-        return line
+def _without_splitbrain(line: object) -> list[object]:
+    if not isinstance(line, str) or not line.startswith("plugins: "):
+        return [line]
     others = [
         one for one in line.removeprefix("plugins: ").split(", ") if not re.match(r"splitbrain-\d", one)
     ]
-    return f"plugins: {', '.join(others)}" if others else ""
+    return [f"plugins: {', '.join(others)}"] if others else []
 
 
 def is_loaded(manager: pytest.PytestPluginManager) -> bool:

@@ -23,6 +23,11 @@ def test_another_suite_gets_no_option_no_import_and_no_output(run, tmp_path):
     assert "splitbrain" not in run(f"{PYTEST} -W error --seed=theirs").replace(str(tmp_path), "")
 
 
+def test_another_suites_header_is_unchanged(run, tmp_path):
+    (tmp_path / "conftest.py").write_text("def pytest_report_header():\n    return ['one', '', 'two']\n")
+    assert "\none\n\ntwo\n" in run(PYTEST, code=5)
+
+
 def test_an_unknown_option_that_is_not_ours_stays_an_error(run):
     assert "unrecognized arguments: --nonsense" in run(f"{PYTEST} --nonsense", code=4)
 
