@@ -61,6 +61,19 @@ def test_every_moved_module_is_an_alias_of_its_new_path():
         assert old in present or import_module(f"splitbrain.{old}") is module
 
 
+def test_no_old_path_replaces_a_name_that_its_package_uses():
+    """Python sets an imported module as an attribute of its package, over anything of that name."""
+    present, clashes = sources(), []
+    for package, _, name in (old.rpartition(".") for old in MOVED if old not in present):
+        if package in present:
+            for node in ast.parse(present[package].read_text()).body:
+                imported = [alias.asname or alias.name for alias in getattr(node, "names", ())]
+                assigned = [ast.unparse(target) for target in getattr(node, "targets", ())]
+                if name in (getattr(node, "name", None), *imported, *assigned):
+                    clashes.append(f"{package}.{name}")
+    assert not clashes
+
+
 def test_a_moved_package_takes_its_modules_along():
     old = import_module("splitbrain.checkers.monitors.stack")
     assert old is import_module("splitbrain.checkers.linearizability.monitors.stack")

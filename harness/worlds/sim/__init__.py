@@ -5,7 +5,7 @@ Rules
 1. The same seed gives the same run, to the byte: everything that happens is a function of the seed, the test
    and the program under test.
 2. Programs run unmodified on simulated ports (`programs` has the convention); what they ask of the real
-   machine is refused by name (`fences`).
+   machine is refused by name (`sandbox`).
 3. What chance decides is drawn by place and number (`chance`), and what departs from the ordinary is listed
    (`departures`), so that a run can be repeated with less.
 
@@ -19,11 +19,11 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from splitbrain.harness.worlds import SetupError
+from splitbrain.harness.worlds.sim import sandbox
 from splitbrain.harness.worlds.sim.cluster import SIM_CAPABILITIES, SimCluster
 from splitbrain.harness.worlds.sim.departures import Departure, Departures
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.output import output
-from splitbrain.harness.worlds.sim.sandbox import fences
 from splitbrain.harness.worlds.sim.watchdog import watched
 
 _Result = TypeVar("_Result")
@@ -56,7 +56,7 @@ class Sim:
         """Raises `loop.Deadlock`, `loop.Livelock`, `loop.NotSimulated` and `watchdog.Endless`, besides what
         `main` raises."""
         loop = self.loop = SimulatedLoop()
-        with fences(loop), output(loop), watched(loop):
+        with sandbox.fences(loop), output(loop), watched(loop):
             return loop.run(main)
 
     async def open(self, nodes: tuple[str, ...], directory: Path, seed: int) -> SimCluster:
