@@ -72,6 +72,18 @@ def pytest_runtest_teardown(item, nextitem):
             gc.collect()
 
 
+@pytest.fixture(autouse=True)
+def _forget_temporary_modules(request):
+    """Unload the modules in a test's `tmp_path`: a later test may write another one of the same name."""
+    directory = str(request.getfixturevalue("tmp_path")) if "tmp_path" in request.fixturenames else None
+    before = set(sys.modules) if directory else None
+    yield
+    if directory:
+        for name in set(sys.modules) - before:
+            if (getattr(sys.modules[name], "__dict__", {}).get("__file__") or "").startswith(directory):
+                del sys.modules[name]
+
+
 def _may_leave_files_open(item):
     return any("PytestUnraisable" in mark.args[0] for mark in item.iter_markers("filterwarnings"))
 

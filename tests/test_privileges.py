@@ -9,7 +9,7 @@ from tests.support import privileges
 
 TESTS = """
 import os, pytest
-from tests import privileges
+from tests.support import privileges
 
 privileges.is_root = lambda: "AS_ROOT" in os.environ
 

@@ -18,7 +18,7 @@ import pytest
 from splitbrain.harness import cli, index, store
 from splitbrain.harness.night import work
 from splitbrain.harness.night.plan import read as read_plan
-from splitbrain.harness.simulation import shrink, sweep
+from splitbrain.harness.simulation import seeds, shrink
 from splitbrain.harness.simulation.scenario import read, simulate, simulate_seed
 from splitbrain.harness.store import file_locks
 from splitbrain.harness.store import night as record
@@ -93,7 +93,7 @@ def test_a_rerun_that_passes_does_not_hide_the_failure_of_the_sweep(outcome, tmp
             raise RuntimeError("a bug of the simulator")
         return simulate_seed(msgspec.structs.replace(swept, bug="AppliesByChance"))
 
-    monkeypatch.setattr(sweep, "simulate_seed", only_in_the_sweep)
+    monkeypatch.setattr(seeds, "simulate_seed", only_in_the_sweep)
     text = '[[runs]]\nworld = "sim"\nworkload = "register"\nnodes = 3\ntime-limit = 3\nrate = 20\n'
     (entry,) = read_plan(tmp_path / plan(tmp_path, text), [], seed=0).entries
     entry.state, root, saved = "running", tmp_path / "store", []
