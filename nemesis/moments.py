@@ -31,7 +31,7 @@ from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Reconfigurable
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.test import Environment, Nemesis, Package
-from splitbrain.harness.worlds import Cluster, InjectionError, SetupError
+from splitbrain.harness.worlds import Cluster, InjectionError, SetupError, node_logs
 from splitbrain.harness.worlds.instants import await_idle
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.factory import NemesisError
@@ -237,7 +237,7 @@ class _Logs:
         wanted = text.encode()
         while True:
             for node, path in self._paths.items():
-                self._read[node] = min(self._read[node], _size(path))  # an oversized log is cut
+                self._read[node] = node_logs.resume_at(path, self._read[node])
                 new = _since(path, self._read[node])
                 self._read[node] += new.rfind(b"\n") + 1  # the last line may be incomplete
                 if wanted in new:

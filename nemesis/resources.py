@@ -17,7 +17,7 @@ from typing import Any
 
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
-from splitbrain.harness.worlds import PLENTY, Cluster, Scarcity, SetupError
+from splitbrain.harness.worlds import PLENTY, Cluster, Scarcity, SetupError, node_logs
 from splitbrain.harness.worlds.node import accept_probe
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.factory import Factory
@@ -86,7 +86,7 @@ async def _is_closed(cluster: Cluster, node: str) -> bool:
 def _complains(log: Path, since: int) -> bool:
     """Whether a node has said from there on that it had too little."""
     with log.open("rb") as file:
-        file.seek(since)
+        file.seek(node_logs.resume_at(log, since))
         return _COMPLAINT.search(file.read()) is not None
 
 

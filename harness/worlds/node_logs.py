@@ -33,6 +33,12 @@ def cut(log: Path) -> None:
         log.with_name(MARKER).touch()
 
 
+def resume_at(log: Path, offset: int) -> int:
+    """Return where a reader that had read up to `offset` goes on: at the kept end, if the log was cut."""
+    size = log.stat().st_size if log.exists() else 0
+    return offset if offset <= size else min(size, limits.LOG.value // 2)
+
+
 def describe_cuts(run: Path) -> list[str]:
     """Return a line that names the nodes whose logs were cut in the run's directory, or no line."""
     nodes = ", ".join(sorted(marker.parent.name for marker in run.glob(f"nodes/*/{MARKER}")))

@@ -97,7 +97,7 @@ class DnsServer:
                     size = int.from_bytes(await reader.readexactly(2))
                     message = await reader.readexactly(size)
                 answer = await self._answer(message, client, stream=True)
-                if answer is None:
+                if answer is None or writer.is_closing():  # uvloop raises on a write to a closed transport
                     return
                 writer.write(len(answer).to_bytes(2) + answer)
                 async with asyncio.timeout(IDLE_SECONDS):

@@ -94,7 +94,7 @@ class TlsTransport(asyncio.Transport):
 
     def flush(self) -> None:
         data = self._session.take()
-        if data:
+        if data and not self.beneath.is_closing():
             self.beneath.write(data)
 
     def write(self, data: bytes | bytearray | memoryview) -> None:

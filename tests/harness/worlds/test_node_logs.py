@@ -69,3 +69,14 @@ def test_a_flood_is_cut_while_the_node_runs(name, tmp_path):
     text = (tmp_path / "nodes" / "n1" / "log").read_text()
     assert text.startswith("first words\n")
     assert len(text) <= LIMIT
+
+
+def test_a_reader_goes_on_at_the_kept_end_after_a_cut(tmp_path):
+    log = tmp_path / "log"
+    log.write_text("x\n" * (LIMIT // 2))
+    offset = log.stat().st_size
+    assert node_logs.resume_at(log, offset) == offset
+    with log.open("a") as writer:
+        writer.write("too many open files\n")
+    node_logs.cut(log)
+    assert b"too many open files" in log.read_bytes()[node_logs.resume_at(log, offset) :]
