@@ -86,8 +86,7 @@ class Frames(asyncio.Protocol):
 
     def send(self, payload: bytes) -> None:
         """Into nothing if the connection is lost."""
-        # uvloop raises on a broken transport, even before it has called `connection_lost`.
-        if self._transport is not None and not self._transport.is_closing():
+        if self._transport is not None:
             self._transport.write(_LENGTH.pack(len(payload)) + payload)
 
     def pause_writing(self) -> None:

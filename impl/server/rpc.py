@@ -359,6 +359,9 @@ class _Client:
                 await self._ports.network.connect(lambda: frames, self._address)
         except (OSError, TimeoutError) as failure:
             error = str(failure) or "no answer"
+            # If the timeout expires just after `connection_made`, uvloop closes the transport without
+            # calling `connection_lost`.
+            frames.abort()
         finally:
             if opening.done():
                 frames.abort()  # nobody wants it any more

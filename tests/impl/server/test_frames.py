@@ -29,9 +29,6 @@ class Wire(asyncio.Transport):
     def abort(self) -> None:
         self.aborted = True
 
-    def is_closing(self) -> bool:
-        return False
-
     def get_write_buffer_size(self) -> int:
         return len(self.written)
 

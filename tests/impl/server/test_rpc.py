@@ -181,9 +181,6 @@ async def test_a_connection_that_closes_before_anything_was_sent_on_it_is_unreac
     """Not a call that waits for ever for an answer to what was never sent."""
 
     class Void(asyncio.Transport):
-        def is_closing(self) -> bool:
-            return False
-
         def write(self, data: object) -> None:
             pass
 
