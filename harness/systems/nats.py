@@ -65,7 +65,7 @@ KNOWN = (
     ),
     Known(
         "An isolated leader serves stale reads",
-        "--workload=register --nemesis=partition:leader --nodes=3 --time-limit=20",
+        "--workload=register --nemesis=partition:leader --nodes=3 --time-limit=20 --rate=30",
         "allowed",
         STALE_LEADER,
         shown="Stale read",
