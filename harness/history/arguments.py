@@ -6,6 +6,7 @@ import argparse
 from collections.abc import Collection
 
 from splitbrain.harness import limits
+from splitbrain.harness.history.op import TYPE_CODES
 from splitbrain.harness.history.records import ReadOptions
 from splitbrain.harness.history.roles import ROLES
 
@@ -31,6 +32,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="FUNCTION=NAME",
         help="the file calls a function NAME, as in --function=read=lookup or --function=write=1",
     )
+    add(
+        "--type",
+        action="append",
+        default=[],
+        type=_type,
+        dest="type_names",
+        metavar="TYPE=NAME",
+        help=f"the file calls a type NAME, as in --type=ok=done. Types: {', '.join(TYPE_CODES)}",
+    )
     add("--limit", action="append", default=[], metavar="NAME=VALUE", help=limits.OPTION_HELP)
 
 
@@ -44,6 +54,7 @@ def read_options(arguments: argparse.Namespace, model_functions: Collection[str]
         fields=fields,
         ignored=arguments.ignore_field,
         functions={theirs: ours for ours, theirs in arguments.function},
+        types={theirs: ours for ours, theirs in arguments.type_names},
         model_functions=model_functions,
     )
 
@@ -53,6 +64,13 @@ def _pair(text: str) -> tuple[str, str]:
     if not ours or not theirs:
         raise argparse.ArgumentTypeError(f"{text!r}: give splitbrain's name, '=' and the name in the file")
     return ours, theirs
+
+
+def _type(text: str) -> tuple[str, str]:
+    type_, name = _pair(text)
+    if type_ not in TYPE_CODES:
+        raise argparse.ArgumentTypeError(f"{text!r}: the name before '=' is one of {', '.join(TYPE_CODES)}")
+    return type_, name
 
 
 def _field(text: str) -> tuple[str, str]:

@@ -7,14 +7,13 @@ import io
 import math
 import re
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from splitbrain.harness import limits
-from splitbrain.harness.history import BrokenHistory, edn, edn_text, json_text
+from splitbrain.harness.history import BrokenHistory, edn, edn_text, json_text, python_text
 from splitbrain.harness.history.records import ReadOptions, Records, brief
 from splitbrain.harness.history.roles import is_header
 
@@ -22,7 +21,6 @@ SEPARATORS = ",;\t|"
 
 _CONSTANTS = {"": None, "null": None, "nil": None, "none": None, "true": True, "false": False}
 _NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?")
-_PYTHON = re.compile(r"""'([^'"\\]*)'|"[^"]*"|\b(None|True|False)\b""")
 _RULE = re.compile(r"[-:=+ ]*")
 
 
@@ -103,7 +101,7 @@ def cell_value(cell: str, place: str) -> Any:
         if not number[1] and not number[2]:
             return int(text)
         return float(text) if math.isfinite(float(text)) else text  # "12e45678" is a hexadecimal identifier
-    if not text.startswith(("[", "(", "{", "#{", '"')):
+    if not text.startswith(("[", "(", "{", "#{", '"', *python_text.STARTS)):
         return text
     return _collection(text, place)
 
@@ -114,15 +112,13 @@ def _collection(text: str, place: str) -> Any:
         json_text.check_limits(Path(), data)
     except limits.LimitExceeded as error:
         raise limits.LimitExceeded(place, error.limit) from None
-    for candidate in (data, _PYTHON.sub(partial(_translate, null="null"), text)):
+    for candidate in (data, python_text.to_json(text)):
         try:
             return msgspec.json.decode(candidate)
         except (msgspec.MsgspecError, RecursionError):
             pass
     try:
-        forms = [
-            form for _, form in edn_text.elements(_PYTHON.sub(partial(_translate, null="nil"), text), place)
-        ]
+        forms = [form for _, form in edn_text.elements(python_text.to_edn(text), place)]
     except edn.EdnError as error:
         if error.at_end and text[0] != '"':
             raise ValueError(
@@ -130,10 +126,3 @@ def _collection(text: str, place: str) -> Any:
             ) from None
         return text
     return forms[0] if len(forms) == 1 else text
-
-
-def _translate(match: re.Match[str], null: str) -> str:
-    """Translate a string or a constant of Python, which pandas and the csv module write."""
-    if match[2]:
-        return null if match[2] == "None" else match[2].lower()
-    return match[0] if match[1] is None else f'"{match[1]}"'

@@ -31,9 +31,17 @@ import numpy as np
 
 from splitbrain.harness.history import NEMESIS, History, Op, edn, operations
 from splitbrain.harness.history.chronology import check_indices, put_in_order
+from splitbrain.harness.history.missed_key import refuse_missed_key
 from splitbrain.harness.history.op import TYPE_CODES
 from splitbrain.harness.history.records import ReadOptions, Records, brief, listed
-from splitbrain.harness.history.roles import EVENT, TYPES, Fields, is_record, word
+from splitbrain.harness.history.roles import (
+    EVENT,
+    Fields,
+    is_record,
+    ok_with_error_warning,
+    type_remedy,
+    word,
+)
 from splitbrain.harness.history.table import (
     READS,
     Table,
@@ -76,6 +84,7 @@ def history_of(records: Records, options: ReadOptions) -> History:
     table.warnings += fields.review(list(compress(table.source, clients)), events)
     if options.keyed or _has_tuples(table, clients):
         _split_tuples(table, invocation)
+    refuse_missed_key(fields, table)
     _read_refusals(table, invocation)
     _renumber_after_info(table)
     return History(
@@ -139,6 +148,9 @@ def _table_of(fields: Fields) -> Table:
         for at, stated in enumerate(fields.column("type")):
             if table.error[at] and word(stated) == "return":  # it does not say that the call succeeded
                 table.type[at] = "info"
+        doubtful = [at for at in compress(table.source, table.error) if table.type[at] == "ok"]
+        if doubtful:
+            warnings.append(ok_with_error_warning(records, doubtful))
     if fields.has("index"):
         check_indices(table, typed(fields, "index"))
     return table
@@ -147,11 +159,15 @@ def _table_of(fields: Fields) -> Table:
 def _types(fields: Fields) -> list[str]:
     names = fields.matching("type")
     column = fields.column("type") if fields.has("type") or not names else fields.raw(names[0])
-    if set(map(type, column)) == {str}:
-        known = {one: TYPES[name] for one in set(column) if (name := word(one)) in TYPES}
+    if set(map(type, column)) <= {str, int}:
+        known = {one: type_ for one in set(column) if (type_ := fields.type_of(one))}
         if len(known) == len(set(column)):
             return list(map(known.__getitem__, column))
-    at, wrong = next((at, one) for at, one in enumerate(column) if word(one) not in TYPES)
+    types = [fields.type_of(one) or "" for one in column]
+    if all(types):
+        return types
+    at = types.index("")
+    wrong = column[at]
     if wrong in (None, ""):
         present = listed(fields.records.maps[at]) or "an empty map"
         raise fields.records.broken(
@@ -162,7 +178,8 @@ def _types(fields: Fields) -> list[str]:
     wrong = wrong.removeprefix(":") if isinstance(wrong, str) else wrong
     meant = "".join(f": {near}?" for near in get_close_matches(str(wrong)[:40].lower(), TYPE_CODES, 1))
     raise fields.records.broken(
-        at, f"not an event: its type is {brief(wrong)}{meant} (invoke, ok, fail or info)"
+        at,
+        f"not an event: its type is {brief(wrong)}{meant} (invoke, ok, fail or info); {type_remedy(wrong)}",
     )
 
 

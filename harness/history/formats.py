@@ -4,7 +4,7 @@ A file passes through these modules:
 
     files                           finds the file, unpacks it and converts it to UTF-8
     json_text, edn_text, csv_text   parse the text to `records`
-    roles                           decides which field has which role
+    roles, missed_key               decide which field has which role
     operations                      splits records of whole operations into events
     events, chronology              interpret and order the events
     native                          skips all of that for splitbrain's own format
@@ -56,6 +56,8 @@ _STARTS_EDN = re.compile(
     rb"""(?:\[%(gap)s)*+(?:\(|%(tag)s|\{%(gap)s(?::|"[^"\n]*+"\s*+(?::(?!null|true|false)[A-Za-z]|[^:\s])))"""
     % {b"gap": _GAP, b"tag": _TAG}
 )
+_COLLECTION_TAG = re.compile(rb"\#[A-Za-z][\w./-]*+\s*+(?=[\[(]%s(?:\{|%s))" % (_GAP, _TAG))
+"""As in `#jepsen/history [{...}]`, which is no comment."""
 _COMMENT = re.compile(rb"(?:\#|//|;|--\s)[^\n]*|/\*.*?\*/", re.DOTALL)
 _LIKE_AN_EVENT = re.compile(r"""[{}]|["':](?:invoke|ok|fail|info)\b|[,;|\t]\s*invoke\b""", re.IGNORECASE)
 
@@ -133,6 +135,8 @@ def detect(data: bytes, options: ReadOptions) -> Format:
         position = _BLANK.match(data, position).end()  # type: ignore[union-attr]
         if position == len(data):
             return Format("unknown" if preamble else "empty")
+        if tag := _COLLECTION_TAG.match(data, position):
+            position = tag.end()
         if _STARTS_DATA.match(data, position):
             # Jepsen's log starts with a description of the test in EDN.
             if preamble and edn_text.is_log(data[:_LOG_SAMPLE_BYTES].decode(errors="replace")):

@@ -95,17 +95,32 @@ def parse(path: Path, data: bytes, options: ReadOptions) -> Records:
         depth, values = 2, [one for array in values for one in array]
     elif len(values) == 1 and (inner := unwrap(path, values[0], options, notes)) is not None:
         depth, before = _place_of(inner, values[0])
+        _check_enclosing(path, outline, values[0], depth)
         values = inner
     lines, members = (column[before : before + len(values)] for column in outline.objects(depth))
     records = Records(path, values, lines.tolist(), notes)
     if set(map(type, values)) <= {dict}:
         repeated = members != np.fromiter(map(len, values), np.int64, len(values))
         if repeated.any():
-            raise records.broken(int(repeated.argmax()), "an object has the same field twice")
+            raise records.broken(int(repeated.argmax()), "an object has the same field twice: remove one")
     else:  # an error follows, which names the line of the object before the stray value
         objects = np.cumsum([isinstance(one, dict) for one in values])
         records.lines = np.append(1, lines)[np.minimum(objects, len(lines))].tolist()
     return records
+
+
+def _check_enclosing(path: Path, outline: _Outline, document: Any, depth: int) -> None:
+    """Refuse a repeated field in the objects around the records, which are at `depth`."""
+    level = [document]
+    for above in range(1, depth - 1):
+        objects = [one for one in level if isinstance(one, dict)]
+        colons = outline.marks[outline.depth == above] == ord(":")
+        if np.count_nonzero(colons) != sum(map(len, objects)):
+            why = "the object around the history has the same field twice: join the two, or rename one"
+            raise BrokenHistory(path, int(outline.objects(above)[0][0]), why)
+        if above < depth - 2:
+            arrays = [one for one in level if isinstance(one, list)]
+            level = [member for one in (*map(dict.values, objects), *arrays) for member in one]
 
 
 def _decode(path: Path, data: bytes) -> tuple[_Outline, list[Any]]:
@@ -122,6 +137,8 @@ def _decode(path: Path, data: bytes) -> tuple[_Outline, list[Any]]:
         position = int(byte[1]) if byte else exponent.start() if exponent else len(data.rstrip())
         line = data.count(b"\n", 0, position) + 1
         why = re.sub(r"^JSON is malformed: | \(byte \d+\)", "", str(error))[:200]
+        if constant := re.search(rb"NaN|Infinity", data[max(0, position - 1) : position + 9]):
+            why = f"JSON has no {constant[0].decode()}: replace it by null, or put it in quotes"
         previous = data[data.rfind(b"\n", 0, max(0, position - 1)) + 1 : position]
         if re.fullmatch(rb"\{.*(?<![},\r])\r?\n", previous):
             line -= 1  # the decoder notices an unfinished line only on the next one

@@ -3,8 +3,8 @@
 Rules
 -----
 1. An operation lasts from its start to its end, both included, as in Porcupine.
-2. An operation without an end has an unknown outcome. So has one with an error, unless its type is `fail`: an
-   error does not prove that it had no effect.
+2. An operation without an end has an unknown outcome. So has one with an error but no type: an error does
+   not prove that it had no effect. The type `ok` beside an error is kept, with a warning.
 3. A `cas` with `ok: false` failed. For other functions the outcome is then unknown. Go writes that field even
    where it is unused, so in an `Output` it counts only if it is true for some call of the function.
 4. Porcupine's `ClientId` is optional. Operations of one client that overlap go to separate processes.
@@ -19,7 +19,14 @@ from typing import Any
 
 from splitbrain.harness.history import NEMESIS, edn
 from splitbrain.harness.history.records import ReadOptions, Records, brief
-from splitbrain.harness.history.roles import OPERATION, TYPES, Fields, normal, word
+from splitbrain.harness.history.roles import (
+    OPERATION,
+    Fields,
+    normal,
+    ok_with_error_warning,
+    type_remedy,
+    word,
+)
 from splitbrain.harness.history.table import (
     READS,
     Table,
@@ -134,7 +141,7 @@ def are_operations(fields: Fields) -> bool:
         if not fields.has(role) and not fields.matching(OPERATION[role]):
             return False
     types = {one for one in fields.column("type") if isinstance(one, str)}
-    return all(TYPES.get(word(one) or "") != "invoke" for one in types)
+    return all(fields.type_of(one) != "invoke" for one in types)
 
 
 def table_of(fields: Fields) -> Table:
@@ -216,9 +223,10 @@ def _outcomes(
     outcomes = []
     inferred = 0
     for at, type_ in enumerate(fields.column("type")):
-        stated = TYPES.get(word(type_) or "")
+        stated = fields.type_of(type_)
         if stated is None and type_ not in (None, ""):
             why = f"its outcome is {brief(type_)}, not ok, fail (no effect) or info (unknown)"
+            why += f": {type_remedy(type_)}"
             raise fields.records.broken(at, why)
         is_refused = ok[at] is not None and not ok[at]
         if stated in ("fail", "info"):
@@ -233,6 +241,9 @@ def _outcomes(
             inferred += 1
         else:
             outcomes.append("ok")
+    doubtful = [at for at, outcome in enumerate(outcomes) if error[at] and outcome == "ok"]
+    if doubtful:
+        warnings.append(ok_with_error_warning(fields.records, doubtful))
     if inferred:
         warnings.append(
             f"{fields.records.path}: {inferred} operations have no end or report no success: their outcome "

@@ -23,13 +23,15 @@ class ReadOptions:
     """Fields of the file that do not matter."""
     functions: Mapping[str, str] = field(default_factory=dict)
     """For a function's name in the file, the model's name: {"lookup": "read"}."""
+    types: Mapping[str, str] = field(default_factory=dict)
+    """For a type's name in the file, splitbrain's name: {"done": "ok"}."""
     model_functions: Collection[str] = ()
     """The functions of the model that will check the history, if known. Their spelling is kept."""
 
     @property
     def changes_content(self) -> bool:
         """Whether any option overrides what the file says."""
-        return bool(self.keyed or self.fields or self.ignored or self.functions)
+        return bool(self.keyed or self.fields or self.ignored or self.functions or self.types)
 
 
 @dataclass(slots=True)

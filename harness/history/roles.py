@@ -12,6 +12,7 @@ Rules
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -61,7 +62,7 @@ ROLES = ("type", *dict.fromkeys([*EVENT, *OPERATION]), "events")
 """What `--field` accepts. `events` names the array inside an object."""
 
 _NANOSECONDS = {"n": 1, "u": 10**3, "mic": 10**3, "m": 10**6, "s": 10**9}
-_HARMLESS = re.compile(r"opindex|id|opid|latency.*|duration.*|elapsed.*|comment|notes?|metadata|column\d+")
+HARMLESS = re.compile(r"opindex|id|opid|latency.*|duration.*|elapsed.*|comment|notes?|metadata|column\d+")
 _LIKE = {
     "value": re.compile(
         r"(?:output\.)?(?:v|val|values|res|result|ret|retval|returned|out|output|response|data)"
@@ -151,10 +152,23 @@ def is_inert(name: str) -> bool:
 
 def ignored_warning(path: Path, names: Iterable[Any]) -> list[str]:
     """Return the warning about fields without a role, if any of them may matter."""
-    reported = [name for name in names if not _HARMLESS.fullmatch(normal(name))]
+    reported = [name for name in names if not HARMLESS.fullmatch(normal(name))]
     if not reported:
         return []
     return [f"{path}: unknown fields are ignored: {listed(reported)} (see --field and --ignore-field)"]
+
+
+def ok_with_error_warning(records: Records, rows: Sequence[int]) -> str:
+    """Return the warning about records that have both the type `ok` and an error."""
+    return (
+        f"{records.path}:{records.lines[rows[0]]}: {len(rows)} operations are ok but have an error; they "
+        "count as ok. Change the type to info if their outcome is unknown"
+    )
+
+
+def type_remedy(value: Any) -> str:
+    """Return the advice for a type that is not known."""
+    return f"say what it means, as in --type=ok={shlex.quote(ascii(listed([value]))[1:-1])}"
 
 
 class Fields:
@@ -163,6 +177,8 @@ class Fields:
     def __init__(self, records: Records, options: ReadOptions) -> None:
         self.records = records
         self.options = options
+        self.types = TYPES | {word(theirs) or "": ours for theirs, ours in options.types.items()}
+        """`TYPES`, with the words of `--type`."""
         self._sources: dict[str, list[Any]] = {}
         self._customary: dict[str, str] = {}
         ignored = set(map(normal, options.ignored))
@@ -194,16 +210,25 @@ class Fields:
         """Find the type by its values: in some files, `type` is the function and `status` the type."""
         if self.has("type"):
             return
-        for name in dict.fromkeys([*self.matching("type"), *self.matching(f"{_TYPE_FIELDS}|result")]):
+        states = self.matching("state") if self.options.types else []
+        for name in dict.fromkeys(
+            [*self.matching("type"), *self.matching(f"{_TYPE_FIELDS}|result"), *states]
+        ):
             values = self.raw(name)
             if self._normal[name] == "result":
-                is_type = bool(self.matching("value")) and all(word(one) in TYPES for one in values)
+                is_type = bool(self.matching("value")) and all(self.type_of(one) for one in values)
             else:
-                is_type = any(word(one) in TYPES for one in values)
+                is_type = any(self.type_of(one) for one in values)
             if is_type:
                 self._assign("type", self.matching(re.escape(self._normal[name])))
                 self._note("type")
                 return
+        if self.options.types:
+            raise self.records.broken(0, "--type: no field is known to hold the type: pass --field=type=NAME")
+
+    def type_of(self, value: Any) -> str | None:
+        """Return the type that a value of the file stands for. `--type` may name a number or a boolean."""
+        return self.types.get(str(value).lower() if isinstance(value, int) else word(value) or "")
 
     def assign(self, roles: Mapping[str, str]) -> None:
         """Give the remaining fields these roles: `EVENT` or `OPERATION`."""
@@ -284,7 +309,10 @@ class Fields:
         for role in ("key", "time"):
             if not self.has(role) and not self.has("start" if role == "time" else role):
                 for name in self.matching(_LIKE[role]):
-                    raise self._ambiguous(present[name], name, role)
+                    raise self.ambiguous(present[name], name, role)
+        for name in () if self.has("type") else self.matching("status|outcome|state"):
+            if len({str(maps[at].get(name)) for at in source}) > 1:
+                raise self.ambiguous(present[name], name, "type")
         succeeded: dict[str, list[int]] = {}
         valued: dict[str, list[int]] = {}
         for at, (type_, f, value) in zip(source, events, strict=True):
@@ -296,7 +324,7 @@ class Fields:
             for f, rows in succeeded.items():
                 for at in rows if f in valued and f not in ("read", "get") else ():
                     if maps[at].get(name) is False or word(maps[at].get(name)) == "false":
-                        raise self._ambiguous(at, name, "ok" if self.has("start") else "value")
+                        raise self.ambiguous(at, name, "ok" if self.has("start") else "value")
         self._check_values({f: rows for f, rows in succeeded.items() if f not in valued}, valued)
         return warnings + ignored_warning(path, self.unused)
 
@@ -305,7 +333,7 @@ class Fields:
         valueless = {f: rows for f, rows in valueless.items() if f not in _WITHOUT_VALUE}
         if not valueless:
             return
-        unused = set(self.unused) - set(self.matching(_HARMLESS))
+        unused = set(self.unused) - set(self.matching(HARMLESS))
         # A field that also accompanies values, such as a region, is no value itself.
         general = self._filled((at for rows in valued.values() for at in rows), unused)
         value_like = set(self.matching(_LIKE["value"]))
@@ -315,7 +343,7 @@ class Fields:
             found = self._filled(rows, unused)
             for name in sorted(found, key=lambda name: name not in value_like):
                 if name in value_like or not (is_stated or name in general):
-                    raise self._ambiguous(found[name], name, role)
+                    raise self.ambiguous(found[name], name, role)
 
     def _filled(self, rows: Iterable[int], names: Collection[Any]) -> dict[Any, int]:
         """Return, for each of the fields that has a value in these records, the first such record."""
@@ -328,9 +356,10 @@ class Fields:
                 break
         return found
 
-    def _ambiguous(self, at: int, name: Any, role: str) -> BrokenHistory:
+    def ambiguous(self, at: int, name: Any, role: str) -> BrokenHistory:
+        """Return the error for a field without a role that seems to have this one."""
         shown = listed([name])
-        meaning = "outcome" if role == "ok" else role
+        meaning = "outcome" if role in ("ok", "type") else role
         return self.records.broken(
             at,
             f"the unknown field {shown!r} may hold the {meaning}: pass --field={role}={shown} if it does, or "

@@ -4,7 +4,8 @@ Rules
 -----
 1. A number, also in a string, has the unit in its field's name (`time_ms`). Without one, whole numbers are
    nanoseconds, as in Jepsen. If any has a fraction they are all seconds, or the largest unit that fits.
-2. Dates follow ISO 8601, down to nanoseconds, and count from the earliest. So do times of day.
+2. Dates follow ISO 8601, down to nanoseconds, and count from the earliest. So do times of day, unless they
+   seem to cross midnight.
 3. A file uses one kind: numbers, dates with a zone, dates without one, or times of day.
 4. Null, an empty string, and -1 among times that are not negative, mean that there is no time.
 """
@@ -17,12 +18,14 @@ from collections.abc import Callable, Sequence
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from itertools import pairwise
+from operator import itemgetter
 from typing import Any
 
 from splitbrain.harness.history import BrokenHistory
 from splitbrain.harness.history.records import brief
 
 _INT64_MAX = 2**63 - 1
+_HALF_DAY_NS = 12 * 3600 * 10**9
 _NUMBER = re.compile(r"[+-]?(?:[0-9]{1,40}(?:\.[0-9]{0,40})?|\.[0-9]{1,40})(?:[eE][+-]?[0-9]{1,2})?")
 _DECIMAL_COMMA = re.compile(r"-?[0-9]{1,40},[0-9]{1,40}")
 _THOUSANDS = re.compile(r"-?[1-9][0-9]{0,2}(?:,[0-9]{3})+")
@@ -33,7 +36,7 @@ _DATE = re.compile(
         (?P<clock>[0-9]{1,2}:[0-9]{2}(?::[0-9]{2})?|[0-9]{6})(?:[.,](?P<fraction>[0-9]{1,40}))?
         \ ?(?P<zone>Z|UTC|GMT|[+-][0-9]{2}(?::?[0-9]{2})?)?
         # What Go and Java append to the offset: the zone's name, and the monotonic clock.
-        (?:(?<=[0-9])(?:\ (?P<name>[A-Z]{3,5})|\[[\w/+-]+\]))?(?:\ m=[+-][0-9.]+)?""",
+        (?:(?<=[0-9])(?:\ (?P<name>[A-Z]{3,5})|\ [+-][0-9]{2,4}|\[[\w/+-]+\]))?(?:\ m=[+-][0-9.]+)?""",
     re.VERBOSE | re.IGNORECASE,
 )
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -93,12 +96,17 @@ def _parse_all(times: list[Any], broken: Callable[[int, str], BrokenHistory]) ->
 
 
 def _check_midnight(times: Sequence[int | None], broken: Callable[[int, str], BrokenHistory]) -> None:
-    """Refuse times of day that go back by over half a day. Sorting would put the next day first."""
+    """Refuse times of day that go back or skip over half a day. Sorting would put the next day first."""
     known = [(at, time) for at, time in enumerate(times) if time is not None]
     for (_, before), (at, time) in pairwise(known):
-        if before - time > 12 * 3600 * 10**9:
+        if before - time > _HALF_DAY_NS:
             why = "add the dates, or pass --ignore-field=time if the lines are in order"
             raise broken(at, f"the time of day goes back by over 12 hours, as it does at midnight: {why}")
+    # The lines may be sorted by their text, or be grouped by client.
+    for (_, before), (at, time) in pairwise(sorted(known, key=itemgetter(1))):
+        if time - before > _HALF_DAY_NS:
+            why = "add the dates, as in 2026-01-31T23:59:59"
+            raise broken(at, f"the times of day skip over 12 hours, as they do around midnight: {why}")
 
 
 def _check_points(times: Sequence[Any], broken: Callable[[int, str], BrokenHistory]) -> None:

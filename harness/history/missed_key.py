@@ -1,0 +1,59 @@
+"""Refuses a history without keys if an unknown field looks like its key.
+
+Checking several objects as one gives a false `invalid`. A field looks like the key if every invocation has
+it, its values repeat, and they do not follow from the process, the function or the outcome.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Any
+
+from splitbrain.harness.history import NEMESIS
+from splitbrain.harness.history.roles import HARMLESS, Fields
+from splitbrain.harness.history.table import Table
+
+_SAMPLE_EVENTS = 10_000
+_NO_KEY = re.compile(
+    r"seq.*|attempts?|retr(?:y|ies).*|term|epoch|.*time.*|(?:host|server|replica|node|endpoint)(?:id|name)?"
+)
+_OBJECT = re.compile(r"(?:input\.)?(?:.*key|item|entry|row|path|account|resource|record|doc)(?:id|name)?")
+"""Such a field may be the key even if each process keeps to one value."""
+
+
+def refuse_missed_key(fields: Fields, table: Table) -> None:
+    """Raise BrokenHistory if the events have no keys, and a field without a role seems to hold them."""
+    exempt = {*fields.matching(HARMLESS), *fields.matching(_NO_KEY)}
+    names = [name for name in fields.unused if name not in exempt]
+    if not names or fields.has("key") or table.key.count(None) < len(table):
+        return
+    # The start shows keys that are used briefly, and the rest shows keys that change seldom.
+    count = len(table)
+    sample = [*range(min(count, _SAMPLE_EVENTS)), *range(_SAMPLE_EVENTS, count, count // _SAMPLE_EVENTS | 1)]
+    # A transaction has its keys in its value.
+    sample = [at for at in sample if table.process[at] != NEMESIS and table.f[at] != "txn"]
+    begun = [at for at in sample if table.type[at] == "invoke"]
+    ended = [at for at in sample if table.type[at] != "invoke"]
+    objects = set(fields.matching(_OBJECT))
+
+    def values(name: Any, events: Sequence[int]) -> list[Any]:
+        return [fields.records.maps[table.source[at]].get(name) for at in events]
+
+    def follows(name: Any, column: Sequence[Any], events: Sequence[int]) -> bool:
+        causes, effects = [column[at] for at in events], list(map(str, values(name, events)))
+        return len(set(zip(causes, effects, strict=True))) == len(set(causes)) and len(set(effects)) > 1
+
+    for name in names:
+        if not all(type(values(name, [at])[0]) in (int, str) for at in begun):
+            continue
+        distinct = set(values(name, begun))
+        if len(distinct) < 2 or "" in distinct:
+            continue
+        if name in objects or not (
+            len(distinct) > len(begun) * 3 / 4
+            or follows(name, table.process, begun)
+            or follows(name, table.f, begun)
+            or follows(name, table.type, ended)
+        ):
+            raise fields.ambiguous(table.source[begun[0]], name, "key")
