@@ -28,7 +28,7 @@ def _run(options: argparse.Namespace) -> int:
     from splitbrain.harness.worlds.ssh import hosts
 
     try:
-        found = hosts.load(options.hosts)
+        found = hosts.load(options.hosts, may_query_dns=False)
     except SetupError as error:
         sys.stderr.write(f"splitbrain hosts: {error}\n")
         return _BROKEN_INPUT

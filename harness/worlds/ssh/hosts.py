@@ -15,6 +15,7 @@ import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +32,7 @@ _SSH_OR_SECTION = re.compile(
     r"^[ \t]*+(?:\[|(?:host|match|include)(?:[ \t]*+=[ \t]*+|[ \t]++)(?![^\s=]*+=)[^\s#;])",
     re.IGNORECASE | re.MULTILINE,
 )
+_PRIVATE_NETWORKS = tuple(map(ip_network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "fc00::/7")))
 _BASTION = r"(?:bastion|jump(?:[_-]?(?:host|box|server))?)s?"
 _BASTION_GROUP = re.compile(rf"{_BASTION}(?:[_-]?(?:host|server|node)s?)?", re.IGNORECASE)
 _BASTION_NAME = re.compile(rf"(?:^|[_-]){_BASTION}(?:$|[\d_.-])", re.IGNORECASE)
@@ -62,11 +64,15 @@ def read(value: str) -> tuple[Host, ...]:
     return load(value).hosts
 
 
-def load(value: str) -> HostList:
-    """Return the hosts that `--hosts=value` names, with notes for the user. Raises SetupError."""
+def load(value: str, *, may_query_dns: bool = True) -> HostList:
+    """Return the hosts that `--hosts=value` names, with notes for the user. Raises SetupError.
+
+    ssh queries DNS for `CanonicalizeHostname`. A run needs that, to reach the machines that ssh reaches.
+    """
+    notes: list[str] = []
     try:
-        with openssh.Resolver() as resolver:
-            return _Reader(f"--hosts={value}", resolver).read(value)
+        with openssh.Resolver(notes, may_query_dns=may_query_dns) as resolver:
+            return _Reader(f"--hosts={value}", resolver, notes).read(value)
     except OSError as error:
         raise SetupError(f"{error.filename or value}: it cannot be read: {error.strerror}") from error
 
@@ -74,17 +80,17 @@ def load(value: str) -> HostList:
 class _Reader:
     """The state of one call of `load`."""
 
-    def __init__(self, where: str, resolver: openssh.Resolver) -> None:
+    def __init__(self, where: str, resolver: openssh.Resolver, notes: list[str]) -> None:
         self._where = where
         self._resolver = resolver
-        self._notes: list[str] = []
+        self._notes = notes
 
     def read(self, value: str) -> HostList:
         file, selection = os.path.expanduser(value), ""
-        if not os.path.exists(file) and not re.search(r":[0-9]+(,|$)", file):
+        if not os.path.exists(file) and not re.search(r"(?<!:):[0-9]+(,|$)", file):
             file, _, selection = file.partition(":")
         if os.path.exists(file):
-            hosts = self._read_file(Path(file), _split(selection))
+            hosts = self._read_file(Path(file), _split_selection(selection))
         elif "/" in value.replace("ssh://", "") or file.endswith(_FILE_SUFFIXES):
             raise SetupError(f"{self._where}: there is no such file")
         else:
@@ -126,9 +132,12 @@ class _Reader:
         patterns = [line.words for line in directives if line.keyword == "host" and line.words != ["*"]]
         patterns += [["*"] for line in directives if line.keyword == "match"]
         for name in selection:  # a name that the file has only as a pattern
-            if not set(name) & set("*?!") and any(ssh_config.has_match(name, one) for one in patterns):
+            if not set(name) & set("*?!&") and any(ssh_config.has_match(name, one) for one in patterns):
                 declared.setdefault(name, [])
         check_count(len(declared), str(path))
+        for name, where in ssh_config.matched_names(directives):
+            if name not in declared:
+                self._notes.append(f"{where}: {quote(name)} is not a node: add a Host line for it")
         names = self._select(dict.fromkeys(declared, ()), selection)
         if not names:
             self._notes.append(f"if its Host lines are patterns, add the names: {path}:db1,db2")
@@ -138,7 +147,11 @@ class _Reader:
         first: dict[object, Host] = {}
         for host in self._resolve([candidates[name] for name in names], selection):
             keys = [(line.where, _machine(host)) for line in declared[host.name]]
-            if other := next((first[key] for key in keys if key in first), None):
+            other = next((first[key] for key in keys if key in first), None)
+            if host.user == "git" and host.name not in selection:
+                self._notes.append(f"{host.name} is not a node: its user is git, so it serves repositories")
+                continue
+            if other:
                 self._notes.append(f"{host.name} is another name of {other.name}")
             else:
                 hosts.append(host)
@@ -147,17 +160,20 @@ class _Reader:
         return hosts
 
     def _select(self, groups: Mapping[str, Collection[str]], selection: Sequence[str]) -> list[str]:
-        """Return the hosts whose name or group matches a pattern, but no negated one."""
-        chosen = set() if any(not one.startswith("!") for one in selection) else set(groups)
-        for pattern in sorted(selection, key=lambda one: one.startswith("!")):
+        """Return the hosts whose name or group matches a plain pattern, all with `&`, and none with `!`."""
+        chosen = set() if any(one[0] not in "!&" for one in selection) else set(groups)
+        for pattern in sorted(selection, key=lambda one: one[0] in "!&"):
             matching = {
                 name
                 for name in groups
-                if any(ssh_config.has_match(one, [pattern.lstrip("!")]) for one in (name, *groups[name]))
+                if any(ssh_config.has_match(one, [pattern.lstrip("!&")]) for one in (name, *groups[name]))
             }
             if not matching:
                 raise SetupError(f"{self._where}: the file has no host in or named {quote(pattern)}")
-            chosen = chosen - matching if pattern.startswith("!") else chosen | matching
+            if pattern[0] == "&":
+                chosen &= matching
+            else:
+                chosen = chosen - matching if pattern[0] == "!" else chosen | matching
         return [name for name in groups if name in chosen]
 
     def _find_bastions(self, unselected: Iterable[str], find: Callable[[str], Candidate | None]) -> None:
@@ -177,7 +193,7 @@ class _Reader:
                 # Ansible's options do not reach the jump host's own ssh, so only the bastion has this loop.
                 if candidate.target.config is not None or candidate.name in named:
                     raise
-                self._notes.append(f"{candidate.name} is not a node: it is its own jump host")
+                self._notes.append(f"{candidate.name} is not a node: it is a bastion")
                 continue
             host = replace(host, address=candidate.overrides.get("address"))
             resolved.append((candidate, replace(host, python=candidate.overrides.get("python", host.python))))
@@ -186,13 +202,22 @@ class _Reader:
             if _BASTION_NAME.search(host.name) and not (host.jump or host.command):  # not db-via-bastion
                 bastions.add((host.name.lower(), None))
         # A bastion's other names have its address.
-        bastions |= {
-            (host.hostname, host.port) for _, host in resolved if (host.name.lower(), None) in bastions
-        }
+        machines: dict[str, list[Host]] = {}
+        for host in self._resolver.jump_hosts:
+            machines.setdefault(host.endpoint, []).append(host)
+        for _, host in resolved:
+            if (host.name.lower(), None) in bastions:
+                machines.setdefault(host.endpoint, []).append(host)
         hosts = []
         for candidate, host in resolved:
             names = (host.name.lower(), candidate.target.destination.lower(), host.hostname)
-            if not bastions & {(host.hostname, host.port), *((name, None) for name in names)}:
+            namesakes = machines.get(host.endpoint, [])
+            is_listed = bastions & {(host.hostname, host.port), *((name, None) for name in names)}
+            if not is_listed and all(_is_in_other_network(host, bastion) for bastion in namesakes):
+                if namesakes:
+                    self._notes.append(
+                        f"{host.name} is a node: it has a bastion's address, but another route"
+                    )
                 hosts.append(host)
             elif host.name in named:
                 self._notes.append(f"{host.name} is a bastion, and a node only because --hosts names it")
@@ -204,6 +229,34 @@ class _Reader:
 
 def _split(words: str) -> list[str]:
     return [word.strip() for word in words.split(",") if word.strip()]
+
+
+def _split_selection(selection: str) -> list[str]:
+    """Split at commas and, as Ansible does, at the colons outside of IPv6 addresses."""
+    patterns = []
+    for word in _split(selection):
+        patterns += [word] if _to_address(word.lstrip("!&")) else _split(word.replace(":", ","))
+    return patterns
+
+
+def _to_address(name: str) -> IPv4Address | IPv6Address | None:
+    try:
+        return ip_address(name)
+    except ValueError:
+        return None
+
+
+def _is_in_other_network(host: Host, bastion: Host) -> bool:
+    """Return whether a host has a bastion's private address, but is behind an unrelated jump host."""
+    address = _to_address(host.hostname)
+    if address is None or host.jump is None or bastion.command is not None:
+        return False
+    route, hop = set(), host
+    while hop.jump is not None:
+        hop = hop.jump
+        route.add(hop.endpoint)
+    shares_route = bastion.endpoint in route or (bastion.jump is not None and bastion.jump.endpoint in route)
+    return not shares_route and any(address in network for network in _PRIVATE_NETWORKS)
 
 
 def _machine(host: Host) -> object:

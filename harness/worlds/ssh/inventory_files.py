@@ -42,7 +42,9 @@ _IGNORED_SUFFIXES = (
 _SECTION = re.compile(r"\[([^\s:\]]+)(?::(\w+))?\]\s*(?:[#;].*)?")
 _BEFORE_SEMICOLON = re.compile(r"""(?:\\.|"(?:\\.|[^"\\])*"|'[^']*'|[^"'\\])*?\s(?=;)""")
 """A host's line up to a semicolon that starts a word. Inside a word, Ansible takes one for text."""
-_YAML_START = re.compile(r"""---|%YAML|\{|- |(?:[^\s:=]+|"[^"]*"|'[^']*') *:(?:\s|$)""")
+_YAML_START = re.compile(
+    r"""---|%YAML|\{|- |(?:[^\s:=]+|"[^"]*"|'[^']*')[ \t]*:(?:\s|$)|\w[\w .-]*:(?:\s+[#&{].*)?$"""
+)
 _YAML_NODES_MAX = 50_000
 _YAML_NESTING_MAX = 64
 _ITEMS_MAX = 100_000
@@ -222,6 +224,13 @@ class _Loader(yaml.SafeLoader):  # type: ignore[misc]
         if self.flow_level == _YAML_NESTING_MAX:  # the scanner takes quadratic time in the depth
             raise RecursionError
         super().fetch_flow_collection_start(token)
+
+    def scan_to_next_token(self) -> None:
+        """Skip tabs that are no indentation, as libyaml does, which Ansible uses."""
+        super().scan_to_next_token()
+        while self.peek() == "\t" and (self.flow_level or not self.allow_simple_key):
+            self.forward()
+            super().scan_to_next_token()
 
     def compose_node(self, parent: Any, index: Any) -> Any:
         self._nodes += 1

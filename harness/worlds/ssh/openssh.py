@@ -14,7 +14,7 @@ import socket
 import subprocess
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -29,6 +29,8 @@ Settings = Mapping[str, list[str]]
 _TIMEOUT_SECONDS = 20
 _HOPS_MAX = 64
 """For one host. ProxyCommands that name several new hosts each would branch without end."""
+_CONFIGS = ("~/.ssh/config", "/etc/ssh/ssh_config")
+_NO_LOOKUPS = {"canonicalizehostname": "no", "canonicalizepermittedcnames": "none"}
 _FLAGS = "1246AaCfGgKkMNnqsTtVvXxYyB:b:c:D:E:e:F:I:i:J:L:l:m:O:o:P:p:Q:R:S:W:w:"
 _FLAG_KEYWORDS = {"-p": "Port", "-l": "User", "-i": "IdentityFile", "-J": "ProxyJump"}
 _DESTINATION = re.compile(
@@ -115,10 +117,15 @@ def parse_arguments(words: Sequence[str]) -> tuple[list[str], Path | None, list[
 class Resolver(ExitStack):
     """Turns targets into hosts, and records the bastions on their routes. Use it in a `with` statement."""
 
-    def __init__(self) -> None:
+    def __init__(self, notes: list[str], *, may_query_dns: bool) -> None:
         super().__init__()
+        self._notes = notes
+        self._may_query_dns = may_query_dns
+        self._lookups: dict[Path | None, list[ssh_config.Directive]] = {}
+        self.jump_hosts: set[Host] = set()
+        """The bastions whose own routes are known."""
         self.bastions: set[tuple[str, int | None]] = set()
-        """The names and addresses that routes lead through. The port is None if any port counts."""
+        """The names of all bastions, and the addresses of other proxies. The port None means any port."""
         self._texts: dict[Path, str] = {}
         self._copies: dict[Path | None, str] = {}
         self._settings: dict[Target, Settings] = {}
@@ -155,13 +162,14 @@ class Resolver(ExitStack):
             depth += 1
             resolved = self._resolve_bastion(hop, where, depth)
             jump = resolved if jump is None else replace(resolved, jump=jump)
+            self.jump_hosts.add(jump)
         return jump
 
     def _resolve_bastion(self, target: Target, where: str, depth: int) -> Host:
         if not _is_address(target.destination):  # machines behind forwarded ports share an address
             self.bastions.add((target.destination, None))
         host = self.resolve(target.destination, target, where, depth)
-        self.bastions.add((host.hostname, host.port))
+        self.jump_hosts.add(host)
         return host
 
     def _record_proxy(self, command: str, host: Host, config: Path | None, where: str, depth: int) -> None:
@@ -171,6 +179,9 @@ class Resolver(ExitStack):
         self._proxies.add(key)
         words = list(_shell_words(command))
         starts = [at for at, word in enumerate(words) if os.path.basename(word) in ("ssh", "autossh")]
+        # A program and its subcommands name no machine: `cloudflared access ssh --hostname %h`.
+        has_subcommands = starts and all(word.isalpha() for word in words[1 : starts[0]])
+        arguments = " ".join(words[starts[0] + 1 if has_subcommands else 1 :])
         try:
             for start in starts:
                 options, own_config, rest = parse_arguments(words[start + 1 :])
@@ -186,7 +197,8 @@ class Resolver(ExitStack):
         except (ValueError, IndexError, SetupError):
             starts = []  # not OpenSSH's syntax
         if not starts:  # nc, socat and the like: any word may name the proxy
-            for name, port in re.findall(r"([\w.-]+)(?::([0-9]{1,5})(?![\w.]))?", re.sub("%.", "", command)):
+            arguments = re.sub("%.", "", arguments)
+            for name, port in re.findall(r"([\w.-]+)(?::([0-9]{1,5})(?![\w.]))?", arguments):
                 if name not in (host.name, host.hostname) and not (port and _is_address(name)):
                     self.bastions.add((name, None))
                 elif port and (name, int(port)) != (host.hostname, host.port):
@@ -204,6 +216,8 @@ class Resolver(ExitStack):
 
     def _run_ssh(self, target: Target, where: str) -> Settings:
         copy = self._copy(target.config)
+        if not self._may_query_dns:
+            target = self._without_lookups(target, where)
         arguments = [*(["-F", copy] if copy else []), *(f"-o{option}" for option in target.options)]
         cached = self._cached_settings(target.config)
         try:
@@ -217,7 +231,32 @@ class Resolver(ExitStack):
             why = error.stderr.strip().split("\n")[0].strip()
             why = why.replace(copy, str(target.config)) if copy else why
             kind = JumpLoop if "jumphost loop" in why else SetupError
-            raise kind(f"{where}: ssh rejects the settings: {ascii(why[:300])[1:-1]}") from error
+            why = ascii(why[:300])[1:-1]
+            if unknown := re.search(r"Bad configuration option: (\w+)", why):
+                why += f". Correct it, or start the file with the line: IgnoreUnknown {unknown[1]}"
+            raise kind(f"{where}: ssh rejects the settings: {why}") from error
+
+    def _without_lookups(self, target: Target, where: str) -> Target:
+        """Turn off the options with which even `ssh -G` queries DNS, and add a note for each."""
+        if target.config not in self._lookups:
+            files = [target.config] if target.config else [Path(os.path.expanduser(one)) for one in _CONFIGS]
+            self._lookups[target.config] = []
+            for file in files:
+                with suppress(SetupError):  # a default file may be missing
+                    lines = ssh_config.parse(file, self._read(file))
+                    self._lookups[target.config] += [line for line in lines if line.keyword in _NO_LOOKUPS]
+        options = {"canonicalizehostname=no"}
+        for line in (
+            *ssh_config.parse(Path(where), "\n".join(target.options)),
+            *self._lookups[target.config],
+        ):
+            if line.keyword in _NO_LOOKUPS and not {"no", "none", "false"} & set(map(str.lower, line.words)):
+                options.add(f"{line.keyword}={_NO_LOOKUPS[line.keyword]}")
+                self._notes.append(
+                    f"{line.where}: names are not canonicalized for this list, because that queries DNS. A "
+                    "run does so, and may get other addresses, users and ports"
+                )
+        return replace(target, options=(*sorted(options), *target.options))
 
     def _cached_settings(self, config: Path | None) -> dict[Target, Settings]:
         """Return what ssh has printed for this content of `config`. A run loads its hosts several times."""

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from glob import glob
+from itertools import pairwise
 from pathlib import Path
 
 from splitbrain.harness.worlds import SetupError
@@ -115,6 +116,17 @@ def declared_names(directives: Sequence[Directive], notes: list[str]) -> dict[st
                 names.setdefault(name, []).append(line)
         check_count(len(names), line.where)
     return names
+
+
+def matched_names(directives: Sequence[Directive]) -> Iterator[tuple[str, str]]:
+    """Yield each name without wildcards that a `Match` line tests and no `HostName` sets, with its place."""
+    addresses = {word for line in directives if line.keyword == "hostname" for word in line.words}
+    for line in directives:
+        words = " ".join(line.words).replace("=", " ").split() if line.keyword == "match" else []
+        for criterion, patterns in pairwise(words):
+            for name in patterns.split(",") if criterion.lower() in ("host", "originalhost") else ():
+                if name and not set(name) & set("*?!") and name not in addresses:
+                    yield name, line.where
 
 
 def refuse_commands(directives: Sequence[Directive]) -> None:

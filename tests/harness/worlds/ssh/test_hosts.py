@@ -10,7 +10,7 @@ import pytest
 
 from splitbrain.harness.cli import hosts as hosts_command
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.ssh import hosts
+from splitbrain.harness.worlds.ssh import hosts, openssh
 from splitbrain.harness.worlds.ssh.hosts import Host
 
 VAGRANT = """
@@ -330,3 +330,55 @@ def test_text_in_a_yaml_variable_does_not_decide_the_format(tmp_path: Path, line
 def test_a_host_is_not_its_own_bastion(tmp_path: Path, command: str) -> None:
     (tmp_path / "c").write_text(f"Host a b\n  ProxyCommand {command}\n")
     assert listed(str(tmp_path / "c")) == "a me@a:22; b me@b:22"
+
+
+SITES = (
+    "Host inner\n HostName 10.0.0.1\n ProxyJump east\nHost a\n ProxyJump inner\nHost b\n HostName 10.0.0.1\n"
+)
+
+
+@pytest.mark.parametrize(
+    ("text", "selection", "names", "note"),
+    [
+        (f"{SITES} ProxyJump west", "", "a b", "b is a node: it has a bastion's address"),
+        (f"{SITES} ProxyJump east", "", "a", "b is not a node: it is a bastion"),
+        (f"{SITES} ProxyJump inner", "", "a", "b is not a node: it is a bastion"),
+        ("Host access a\n ProxyCommand cloudflared access ssh --hostname %h", "", "access a", ""),
+        ("Host a\nMatch originalhost b\n Port 1", "", "a", "'b' is not a node: add a Host line"),
+        ("Host a\nHost github.com\n User git", "", "a", "github.com is not a node: its user is git"),
+        ("Host a\nHost b\n User git", ":b", "b", ""),
+        ("IgnoreUnknown usekeychain\nHost a\n UseKeychain yes", "", "a", ""),
+        ("all:\t\n  hosts:\n    a:\t\n      ansible_port: 2\t# c\n", "", "a", ""),
+        ("my group:\n  hosts:\n    a:\n", "", "a", ""),
+        (GROUPS, ":all:!db", "web1", ""),
+        (f"{GROUPS}[prod]\ndb2\nweb1", ":&prod,db", "db2", ""),
+        ("[db]\n2001:db8::1\na", ":2001:db8::1", "2001:db8::1", ""),
+    ],
+)
+def test_the_nodes_are_the_machines_that_the_file_means(text, selection, names, note, tmp_path) -> None:
+    found = hosts.load(write(tmp_path, text) + selection)
+    assert [host.name for host in found.hosts] == names.split()
+    assert note in "\n".join(found.notes)
+
+
+def test_an_unknown_option_is_refused_with_a_remedy(tmp_path) -> None:
+    with pytest.raises(SetupError, match="IgnoreUnknown usetoken"):
+        hosts.read(write(tmp_path, "Host a\n UseToken yes"))
+
+
+def test_only_a_run_lets_ssh_canonicalize_names(tmp_path, monkeypatch) -> None:
+    used = []
+
+    def dump(*arguments):
+        settings = real(*arguments)
+        used.append((settings["canonicalizehostname"], settings["canonicalizePermittedcnames"]))
+        return settings
+
+    real = openssh._dump
+    openssh._defaults()
+    monkeypatch.setattr(openssh, "_dump", dump)
+    # ssh looks up no address, so this test sends no query.
+    file = write(tmp_path, "CanonicalizeHostname yes\nCanonicalizePermittedCNAMEs a:b\nHost 127.0.0.1")
+    assert "not canonicalized" in hosts.load(file, may_query_dns=False).notes[0]
+    assert hosts.load(file).notes == ()
+    assert used == [(["false"], ["none"]), (["true"], ["a:b"])]
