@@ -119,7 +119,7 @@ def picture(history: History, evidence: Evidence, faults: Sequence[Lasting] = ()
     ends = [history.time[columns.complete[i]] / 1e9 for i in all_places if columns.complete[i] >= 0]
     width = max(x.values()) + 4
     return Picture(
-        width=width,
+        width=max(width, rows_width(names)),
         height=_TOP + len(names) * _ROW,
         bars=bars,
         rows=rows,
@@ -130,6 +130,11 @@ def picture(history: History, evidence: Evidence, faults: Sequence[Lasting] = ()
         start=min(times),
         end=max(times + ends),
     )
+
+
+def rows_width(labels: Sequence[str]) -> float:
+    """Return the width in which no row's label is clipped."""
+    return max(map(len, labels), default=0) * CHARACTER + 4
 
 
 def places(history: History, evidence: Evidence) -> list[int]:

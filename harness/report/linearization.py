@@ -24,7 +24,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.harness.history import History
-from splitbrain.harness.report.evidence import BREAK_SECONDS, CHARACTER, Break, Row
+from splitbrain.harness.report.evidence import BREAK_SECONDS, CHARACTER, Break, Row, rows_width
 from splitbrain.harness.report.shades import Lasting, Shade, shades
 from splitbrain.harness.report.words import duration_text, value_text
 from splitbrain.harness.verdict import Evidence
@@ -161,7 +161,7 @@ class _Layout:
             )
         finish = self.moments[self.stuck][1] if self.stuck is not None else None
         return Linearization(
-            width=width + 4,
+            width=max(width + 4, rows_width(rows)),
             height=_LANE + len(rows) * _ROW + _STEP,
             bars=bars,
             rows=[Row(at + _BAR / 2, name) for name, at in y.items()],

@@ -109,3 +109,9 @@ def test_the_picture_keeps_the_order_of_events_and_room_for_the_words(recorded: 
     in_order = [x[event] for event in sorted(x)]
     assert in_order == sorted(set(in_order))
     assert max(in_order) <= drawn.width
+
+
+def test_a_short_operation_leaves_room_for_the_label_of_its_row() -> None:
+    drawn = evidence.picture(STALE, Evidence(summary="A wrong read.", operations=[5]))
+    assert drawn is not None
+    assert drawn.width > len("n3 · process 2") * evidence.CHARACTER > drawn.bars[0].width
