@@ -3,7 +3,8 @@
 Rules
 -----
 1. Nothing is imported before it is asked for: an unused world may need libraries that are not there.
-2. A module of somebody's own is looked for in the current directory, too.
+2. A module of somebody's own is looked for in the current directory, too, and last in the
+   directories of `also_searching`.
 3. What is found has everything that its protocol names, or it is not found: a method that was forgotten must
    not show in the middle of a run.
 """
@@ -16,6 +17,8 @@ import inspect
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.errors import raised
@@ -43,6 +46,8 @@ SYSTEMS: Mapping[str, str] = {
 
 _OPTIONAL = frozenset({"packages"})
 """Members that a class written for an earlier release lacks, if it does not inherit from the protocol."""
+
+_also_searched: Sequence[Path] = ()
 
 
 class UnknownName(Exception):
@@ -107,18 +112,21 @@ def load(kind: str, name: str, target: str | None = None, *, search_here: bool) 
     """
     module_name, _, class_name = (target or name).partition(":")
     here = os.getcwd()
-    if search_here and here not in sys.path and module_name not in sys.modules:
-        sys.path.append(here)
-        if not _is_on_path(module_name.partition(".")[0]):
-            sys.path.remove(here)
+    if search_here and module_name not in sys.modules:
+        for directory in (here, *map(str, _also_searched)):
+            is_new = directory not in sys.path
+            if is_new:
+                sys.path.append(directory)
+            if _is_on_path(module_name.partition(".")[0]):
+                break
+            if is_new:
+                sys.path.remove(directory)
     try:
         module = importlib.import_module(module_name)
     except ModuleNotFoundError as error:
         if error.name is None or not f"{module_name}.".startswith(f"{error.name}."):
             raise UnknownName(f"{kind} {name!r}: {raised(error)}") from error
-        raise UnknownName(
-            f"{kind} {name!r}: there is no module {error.name}, neither here ({here}) nor where Python looks"
-        ) from error
+        raise no_module(kind, name, error.name) from error
     except Exception as error:
         raise UnknownName(f"{kind} {name!r}: {raised(error)}") from error
     made: Callable[[], Any] | None = getattr(module, class_name, None)
@@ -127,6 +135,47 @@ def load(kind: str, name: str, target: str | None = None, *, search_here: bool) 
         own = [n for n in classes if vars(module)[n].__module__ == module.__name__]
         raise UnknownName(f"{kind} {name!r}: {module_name} has no {class_name}; it has {', '.join(own)}")
     return made
+
+
+def no_module(kind: str, name: str, module: str) -> UnknownName:
+    """Return the error for a `module:Class` whose module cannot be found."""
+    return UnknownName(
+        f"{kind} {name!r}: there is no module {module}, neither here ({os.getcwd()}) nor where Python looks"
+    )
+
+
+@contextmanager
+def also_searching(directories: Sequence[Path]) -> Iterator[None]:
+    """Let `load` look in these directories last, within a block.
+
+    Their modules are forgotten afterwards, because the next file may bring others of the same names.
+    """
+    global _also_searched
+    own = {Path(entry).resolve() for entry in ("", *sys.path)}
+    before, _also_searched = _also_searched, [one for one in directories if one not in own]
+    loaded = set(sys.modules)
+    try:
+        yield
+    finally:
+        for directory in also_used():
+            new = set(sys.modules) - loaded
+            theirs = {name for name in new if "." not in name and _lies_in(directory, name)}
+            for name in new:
+                if name.partition(".")[0] in theirs:
+                    del sys.modules[name]
+            sys.path.remove(str(directory))
+        _also_searched = before
+
+
+def also_used() -> list[Path]:
+    """Return the directories of `also_searching` in which a module was found."""
+    return [directory for directory in _also_searched if str(directory) in sys.path]
+
+
+def _lies_in(directory: Path, top_level_name: str) -> bool:
+    members = getattr(sys.modules[top_level_name], "__dict__", {})
+    places = members.get("__path__") or [members.get("__file__")]
+    return any(place and Path(place).parent == directory for place in places)
 
 
 def _is_on_path(top_level_name: str) -> bool:

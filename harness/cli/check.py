@@ -116,7 +116,8 @@ def _check(options: argparse.Namespace) -> int:
     from splitbrain.harness.run.checking import weightiest
     from splitbrain.harness.run.progress import kernels_told
     from splitbrain.harness.store import EXIT_CODES, StoreError
-    from splitbrain.harness.trust import Untrusted
+    from splitbrain.harness.store.errors import describe_in_place
+    from splitbrain.harness.trust import Untrusted, beside
     from splitbrain.nemesis import NemesisError
 
     if options.model is not None or options.initial is not None:
@@ -140,8 +141,11 @@ def _check(options: argparse.Namespace) -> int:
             _warn(f"{path}: broken: no history.jsonl, history.edn or history.txt in it")
         for history in histories:
             try:
-                with kernels_told("splitbrain check:", sys.stderr):
-                    results = _judge(history, options)
+                with (
+                    kernels_told("splitbrain check:", sys.stderr),
+                    beside.searched(history, is_trusted=options.trust),
+                ):
+                    results, advice = _judge(history, options)
             except (
                 BrokenHistory,
                 limits.LimitExceeded,
@@ -154,13 +158,16 @@ def _check(options: argparse.Namespace) -> int:
                 OSError,
             ) as error:
                 broken = True
-                _warn(f"{history}: broken: {str(error) or 'out of memory'}")
+                _warn(f"{history}: broken: {describe_in_place(error) or 'out of memory'}")
                 continue
             outcomes.append(results.outcome)
             headline, *details = _headline(results)
             _print(f"{history}: {results.outcome}: {headline}")
             for line in details:
                 _print(f"  {line}")
+            if advice is not None:
+                sys.stdout.flush()
+                _warn(f"{history}: {advice}")
     return BROKEN_INPUT if broken else EXIT_CODES[weightiest(outcomes)]
 
 
@@ -250,8 +257,15 @@ def _default_model(history: History) -> str:
     return "kv" if functions and functions <= set(_functions("kv")) else _DEFAULT_MODEL
 
 
-def _judge(path: Path, options: argparse.Namespace) -> Results:
-    """Check one run, history or report."""
+def _advise(history: History, model: str) -> str | None:
+    from splitbrain.checkers.linearizability.models import MODELS
+    from splitbrain.harness.cli._advice import advise
+
+    return advise(history, model, {name: _functions(name) for name in (*MODELS, model)})
+
+
+def _judge(path: Path, options: argparse.Namespace) -> tuple[Results, str | None]:
+    """Check one run, history or report. Return the results, and advice if the model did not fit."""
     from splitbrain.harness.report import embedded_run
 
     if path.suffix.lower() not in (".html", ".htm") or path.is_dir():
@@ -261,7 +275,9 @@ def _judge(path: Path, options: argparse.Namespace) -> Results:
         return _judge_stored(Path(directory), options, stranger=not options.trust)
 
 
-def _judge_stored(path: Path, options: argparse.Namespace, *, stranger: bool = False) -> Results:
+def _judge_stored(
+    path: Path, options: argparse.Namespace, *, stranger: bool = False
+) -> tuple[Results, str | None]:
     """Check one run or history. A run that was killed before its check gets its results written.
 
     If `stranger` is set, nothing that the run names is imported.
@@ -280,7 +296,8 @@ def _judge_stored(path: Path, options: argparse.Namespace, *, stranger: bool = F
         _warn(warning)
     if uses_model:
         default = _default_model(history) if options.initial is None else _DEFAULT_MODEL
-        return judge(history, [_checker(options, default, ours=ours)], [])
+        results = judge(history, [_checker(options, default, ours=ours)], [])
+        return results, _advise(history, options.model or default) if results.outcome == "unknown" else None
     test = stored_test(path, untrusted=stranger, own_code_only=not options.trust)
     checkers, safety_only = checkers_of(test), test.nemesis.safety_only
     try:
@@ -289,8 +306,8 @@ def _judge_stored(path: Path, options: argparse.Namespace, *, stranger: bool = F
         results = conclude(path, history, checkers, [], safety_only)
         if index.exists(root := path.resolve().parents[1]):
             index.refresh(root, sys.stderr)
-        return results
-    return judge(history, checkers, earlier.problems, safety_only)
+        return results, None
+    return judge(history, checkers, earlier.problems, safety_only), None
 
 
 # --- splitbrain export ---------------------------------------------------------------------------------

@@ -42,6 +42,7 @@ def add(commands: Any) -> None:
 def _index(options: argparse.Namespace) -> int:
     from splitbrain.harness import index
     from splitbrain.harness.store import StoreError, formats
+    from splitbrain.harness.store.errors import describe_in_place
 
     if not options.store.is_dir():
         return _no_store("index", options.store)
@@ -49,7 +50,7 @@ def _index(options: argparse.Namespace) -> int:
         formats.check_store(options.store)
         _say(str(index.update(options.store, again=True)))
     except StoreError as error:
-        return _complain(f"splitbrain index: {error}", BROKEN_INPUT)
+        return _complain(f"splitbrain index: {describe_in_place(error)}", BROKEN_INPUT)
     return 0
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import shlex
 import signal
 import sys
 import zlib
@@ -90,7 +91,7 @@ def _night(options: argparse.Namespace) -> int:
         return _complain(f"splitbrain night: {error}", USAGE_ERROR)
     signal.signal(signal.SIGTERM, _terminated)
     try:
-        return _do(conductor, keeper)
+        return _do(conductor, keeper, root)
     finally:
         keeper.close()
 
@@ -175,20 +176,29 @@ def _check_trust(keeper: Keeper) -> None:
         trust.check_nemesis(file, f"{entry.nemesis},{fields['nemesis']}")
 
 
-def _do(conductor: Conductor, keeper: Keeper) -> int:
+def _how_to_resume(keeper: Keeper, root: Path) -> str:
+    from splitbrain.harness import trust
+
+    store = [] if root == Path("store") else [f"--store={root}"]
+    flag = trust.flag_for(lambda: _check_trust(keeper))
+    return f"continue it with {shlex.join(['splitbrain', 'night', '--resume', *store, *flag])}"
+
+
+def _do(conductor: Conductor, keeper: Keeper, root: Path) -> int:
     from splitbrain.harness.run.checking import weightiest
     from splitbrain.harness.store import EXIT_CODES, StoreError
 
     entries = conductor.record.entries
     _say(f"{len(entries)} runs planned, {conductor.left() / 60:.0f} min: {keeper.folder}")
-    again = "continue it with splitbrain night --resume"
     try:
         for entry in conductor.finished():
             _say(line(entry))
     except KeyboardInterrupt:
-        return _complain(f"stopped by Ctrl-C: {again}", INTERRUPTED)
+        return _complain(f"stopped by Ctrl-C: {_how_to_resume(keeper, root)}", INTERRUPTED)
     except StoreError as error:
-        return _complain(f"splitbrain night: {error}; {again}", EXIT_CODES["setup failed"])
+        return _complain(
+            f"splitbrain night: {error}; {_how_to_resume(keeper, root)}", EXIT_CODES["setup failed"]
+        )
     if all(outcome == "setup failed" for entry in entries for outcome in entry.outcomes):
         _say("Nothing was tested: every run was skipped, interrupted or could not be set up.")
     outcomes = [outcome for entry in entries for outcome in entry.failures]

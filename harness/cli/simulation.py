@@ -12,11 +12,12 @@ import shlex
 import sys
 import time
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.harness.cli._output import BROKEN_INPUT, USAGE_ERROR
-from splitbrain.harness.cli._trust import add_trust
+from splitbrain.harness.cli._trust import Command, add_trust
 from splitbrain.harness.options import (
     SIMULATED_WORLD,
     WrongOption,
@@ -67,7 +68,7 @@ def add(commands: Any) -> None:
     replay.add_argument("--world", help="sim, or a real world such as netns (default: where it was recorded)")
     replay.add_argument("--store", type=Path, default=Path("store"), metavar="DIR")
     add_limit_option(replay.add_argument)
-    add_trust(replay, _replay, _TRUST)
+    add_trust(replay, partial(_with_modules_beside, _replay), _TRUST)
 
     shrink = commands.add_parser("shrink", help="shrink a failing scenario, and print it as a test")
     shrink.add_argument("scenario", metavar="SCENARIO|SEED", help="a scenario's JSON file, or a seed")
@@ -80,7 +81,7 @@ def add(commands: Any) -> None:
     shrink.add_argument("--out", type=Path, metavar="FILE", help="the file for the shrunk scenario")
     of_seed = shrink.add_argument_group("options of the run, only with a SEED")
     add_options(of_seed.add_argument, "shrink", store=_StoreAndNote)
-    add_trust(shrink, _shrink, _TRUST)
+    add_trust(shrink, partial(_with_modules_beside, _shrink), _TRUST)
     shrink.set_defaults(splitbrain_world=SIMULATED_WORLD, given=())
 
 
@@ -96,6 +97,13 @@ class _StoreAndNote(argparse.Action):
     ) -> None:
         setattr(namespace, self.dest, values)
         namespace.given = (*namespace.given, f"{option_string}={values}")
+
+
+def _with_modules_beside(command: Command, options: argparse.Namespace) -> int:
+    from splitbrain.harness.trust import beside
+
+    with beside.searched(Path(options.scenario), is_trusted=options.trust):
+        return command(options)
 
 
 def _plan(options: argparse.Namespace) -> Plan:
@@ -153,6 +161,7 @@ def _sweep(options: argparse.Namespace) -> int:
 
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.run.checking import weightiest
+    from splitbrain.harness.simulation.scenario import trust_flag
     from splitbrain.harness.simulation.sweep import Seed, Tally, parse_seeds, sweep
     from splitbrain.harness.store import EXIT_CODES
     from splitbrain.harness.workers.dask import NoCluster
@@ -199,8 +208,9 @@ def _sweep(options: argparse.Namespace) -> int:
             interrupted = True
     for line in tally.lines():
         _say(line)
-    if tally.kept:
-        _say(f"their scenarios are in {options.failures}: splitbrain shrink makes them small")
+    if tally.last_kept is not None:
+        command = shlex.join(["splitbrain", "shrink", *trust_flag(tally.last_kept)])
+        _say(f"their scenarios are in {options.failures}: {command} makes them small")
     if interrupted:
         _say("stopped by Ctrl-C before all seeds were run")
         if not tally.failures:
@@ -245,19 +255,6 @@ def _replay(options: argparse.Namespace) -> int:
 # --- splitbrain shrink --------------------------------------------------------------------------------------
 
 
-def _needs_trust(scenario: Scenario, path: Path) -> bool:
-    """Return whether another process might refuse the scenario in `path` without `--trust`."""
-    from splitbrain.harness.simulation.scenario import check_trust
-    from splitbrain.harness.trust import Untrusted
-
-    try:
-        check_trust(scenario, path)
-    except Untrusted:
-        return True
-    # This process has imported the adapters already, so the check has not looked at their location.
-    return ":" in scenario.system + scenario.workload and path.resolve().parent == Path.cwd()
-
-
 def _shrink(options: argparse.Namespace) -> int:
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.simulation import words
@@ -268,10 +265,11 @@ def _shrink(options: argparse.Namespace) -> int:
         read,
         simulate,
         simulate_seed,
+        trust_flag,
         write,
     )
     from splitbrain.harness.simulation.shrink import NotFailing, shrink
-    from splitbrain.harness.trust import Untrusted
+    from splitbrain.harness.trust import Untrusted, beside
     from splitbrain.nemesis import NemesisError
 
     small: Scenario | None = None
@@ -285,9 +283,9 @@ def _shrink(options: argparse.Namespace) -> int:
         sys.stderr.flush()
 
     def command(name: str) -> str:
-        # The options of a seed are the user's own, so its scenario deserves the same trust.
-        is_trusted = options.trust or (record is not None and _needs_trust(scenario, out))
-        return shlex.join(["splitbrain", name, *(["--trust"] if is_trusted else []), str(out)])
+        # The result names only what this process has run: the user's options, or a scenario that passed.
+        flag = ["--trust"] if options.trust else trust_flag(out, small or scenario)
+        return shlex.join([*beside.environment(out), "splitbrain", name, *flag, str(out)])
 
     def on_exhausted(runs: int) -> None:
         sys.stderr.write(f"\nstopped after {runs} runs (--runs); to go on: {printable(command('shrink'))}")

@@ -14,6 +14,7 @@ import msgspec
 from splitbrain.harness import index, store
 from splitbrain.harness.assembly import checkers_of, described, write_sources
 from splitbrain.harness.execution.inspection import keep
+from splitbrain.harness.execution.recheck import trust_flag
 from splitbrain.harness.execution.warmup import Ahead
 from splitbrain.harness.history import History
 from splitbrain.harness.run.checking import conclude
@@ -71,7 +72,7 @@ def execute(
         store.write_test(directory, record)
         write_sources(directory, test)
         with closing(Ahead([record.workload, *soon])):
-            problems, phases = _drive(test, world, directory, terminal, stop_on_violation)
+            problems, phases = _drive(record, test, world, directory, terminal, stop_on_violation)
         with kernels_told(record.name, terminal):
             history = History.read(directory / "history.jsonl", keep=True)
             results = conclude(directory, history, checkers_of(test), problems, test.nemesis.safety_only)
@@ -86,7 +87,7 @@ def execute(
 
 
 def _drive(
-    test: Test, world: World, directory: Path, terminal: TextIO, stop_on_violation: bool
+    record: TestRecord, test: Test, world: World, directory: Path, terminal: TextIO, stop_on_violation: bool
 ) -> tuple[Sequence[Problem], Phases]:
     """The run itself."""
     progress = Progress(test.name, test.nemesis.marks, terminal)
@@ -112,7 +113,7 @@ def _drive(
     except asyncio.CancelledError:
         history = directory / "history.jsonl"
         if history.exists() and history.stat().st_size:
-            judged = shlex.join(["splitbrain", "check", str(directory)])
+            judged = shlex.join(["splitbrain", "check", *trust_flag(directory, record), str(directory)])
             progress.say(f"The run ended without a verdict. To judge its history so far, run: {judged}")
         raise KeyboardInterrupt from None
     finally:

@@ -36,6 +36,11 @@ def stored_test(directory: Path, *, untrusted: bool = False, own_code_only: bool
     return assembly.test_to_judge(record, untrusted=untrusted)
 
 
+def trust_flag(directory: Path, record: TestRecord) -> list[str]:
+    """Return `["--trust"]` if `splitbrain check` needs it for this run, which the user has just made."""
+    return trust.flag_for(lambda: _may_import(directory / "test.json", record))
+
+
 def _may_import(file: Path, record: TestRecord) -> bool:
     """Return whether the code that the record names is both needed and the user's own.
 
@@ -46,7 +51,12 @@ def _may_import(file: Path, record: TestRecord) -> bool:
         return False
     try:
         trust.check_code(file, "workload", record.workload)
-        trust.check_code(file, "system", record.system)
+        try:
+            trust.check_code(file, "system", record.system)
+        except registry.UnknownName:
+            # The record can stand in for an adapter that is absent.
+            if record.said is None or record.judging is None:
+                raise
         if record.judging is None:
             trust.check_code(file, "world", record.world)
             trust.check_nemesis(file, record.nemesis)

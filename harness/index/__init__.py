@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, TextIO
 from splitbrain.harness import store
 from splitbrain.harness.index import digests, nights
 from splitbrain.harness.store import StoreError, formats, paths
+from splitbrain.harness.store.errors import describe_in_place
 
 if TYPE_CHECKING:
     from splitbrain.harness.index.nights import Store
@@ -63,7 +64,7 @@ def refresh(root: Path, terminal: TextIO, *, again: bool = False) -> None:
     try:
         update(root, again=again)
     except StoreError as error:
-        terminal.write(f"splitbrain: no index: {error}\n")
+        terminal.write(f"splitbrain: no index: {describe_in_place(error)}\n")
     except Exception as error:  # whatever it is, the run is over, and its outcome must be told
         terminal.write(f"splitbrain: no index of {root}: {type(error).__name__}: {error}\n")
 

@@ -88,6 +88,9 @@ def next_step(root: Path, bug: Bug) -> Step | None:
             continue
         for folder in there:
             if (folder / name).exists():
+                if name == SCENARIO and _may_need_trust(folder):
+                    # The store may be a stranger's, so the command that is copied does not have the option.
+                    title += " (if you made this run or trust its commands and settings, add --trust)"
                 return Step(title, shlex.join([*words, typed(folder / name)]))
     for folder in there:
         try:
@@ -95,6 +98,15 @@ def next_step(root: Path, bug: Bug) -> Step | None:
         except (StoreError, FileNotFoundError):
             continue
     return None
+
+
+def _may_need_trust(folder: Path) -> bool:
+    """Return whether the run names a command or a setting. The exact check would import its adapter."""
+    try:
+        test = store.read_test(folder)
+    except (StoreError, FileNotFoundError):
+        return False
+    return bool(test.agent or test.upgrade_to or test.extra)
 
 
 def typed(path: Path) -> str:

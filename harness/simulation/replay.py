@@ -16,6 +16,7 @@ from splitbrain.harness.run.progress import Phases
 from splitbrain.harness.simulation.scenario import Scenario, encode, shown_by
 from splitbrain.harness.store import Results
 from splitbrain.harness.test import Test
+from splitbrain.harness.trust import beside
 from splitbrain.harness.worlds import World
 from splitbrain.harness.worlds.sim import Sim
 
@@ -68,12 +69,13 @@ def _replay(
     scenario: Scenario, world_name: str, test: Test, world: World, directory: Path, trusted: bool
 ) -> Results:
     """Into this folder."""
-    (directory / "scenario.json").write_bytes(encode(scenario))
+    file = directory / "scenario.json"
+    file.write_bytes(encode(scenario))
     flags = [f"--world={world_name}", *(["--trust"] if trusted else [])]
     record = msgspec.structs.replace(
         scenario.record(world_name),
         started=store.now(),
-        command=["splitbrain", "replay", *flags, str(directory / "scenario.json")],
+        command=[*beside.environment(file), "splitbrain", "replay", *flags, str(file)],
     )
     store.write_test(directory, described(record, test, world))
     write_sources(directory, test)

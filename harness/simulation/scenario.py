@@ -34,6 +34,7 @@ from splitbrain.harness.options.text_files import NotText, read_text
 from splitbrain.harness.run.checking import judge, unanswered
 from splitbrain.harness.run.loop import run_in
 from splitbrain.harness.run.progress import Phases
+from splitbrain.harness.simulation.functions import FUNCTIONS
 from splitbrain.harness.simulation.names import file_stem
 from splitbrain.harness.simulation.recording import Course, recorded_faults, recorded_lookups
 from splitbrain.harness.simulation.script import Invocation, Scripted
@@ -243,7 +244,11 @@ def _wrong(scenario: Scenario) -> Iterator[str]:
         if not getattr(scenario, name) > 0:
             yield f"{name} is {getattr(scenario, name):g}; it must be more than 0"
     nodes = node_names(scenario.nodes, scenario.datacenters)
+    functions = FUNCTIONS.get(scenario.workload)
     for number, invocation in enumerate(scenario.operations):
+        if functions is not None and invocation.f not in functions:
+            known = f"the workload {scenario.workload} has {', '.join(functions)}"
+            yield f"operation {number}: no {invocation.f[:80]!r}; {known}"
         if not 0 <= invocation.thread < scenario.concurrency:
             yield f"operation {number}: thread {invocation.thread} of {scenario.concurrency}"
     for number, fault in enumerate(scenario.faults):
@@ -298,6 +303,17 @@ def check_trust(scenario: Scenario, path: Path, world: str | None = None) -> Non
             named = named[-1] if isinstance(named, list) and named else named
             if named not in tuple(operations):
                 raise trust.Untrusted(path, "maintenance", str(named), "is not an operation of the system")
+
+
+def trust_flag(path: Path, scenario: Scenario | None = None) -> list[str]:
+    """Return `["--trust"]` if `replay` and `shrink` need it for a scenario that the user has just made.
+
+    It is read from `path` unless it is given.
+    """
+    try:
+        return trust.flag_for(lambda: check_trust(scenario or read(path), path))
+    except (BrokenScenario, OSError):
+        return []
 
 
 # --- Running ------------------------------------------------------------------------------------------------

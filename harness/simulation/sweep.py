@@ -59,6 +59,7 @@ class Tally:
     """Scenarios that were written,"""
     lost: list[str] = field(default_factory=list)
     """and those that were not: the file, and why."""
+    last_kept: Path | None = None
 
     def add(self, seed: Seed) -> None:
         self.seeds += 1
@@ -173,6 +174,7 @@ def _keep(scenario: Scenario, path: Path, tally: Tally) -> None:
         tally.lost.append(f"{path}: {error.strerror}")
     else:
         tally.kept += 1
+        tally.last_kept = path
 
 
 def _results(plan: Plan, work: Iterator[tuple[str, int]], jobs: int, on: str | None) -> Iterator[Seed]:

@@ -20,10 +20,22 @@ class NewerFormat(StoreError):
         )
 
 
+class UnwritableStore(StoreError):
+    """The store cannot be written. The message advises `--store`, as suits a command that starts runs."""
+
+    in_place = ""
+    """The message for a command that must write into this very store."""
+
+
 def unwritable(path: Path, error: OSError) -> StoreError:
     """Return the error for a store that cannot be written."""
     full = error.errno in (errno.ENOSPC, errno.EDQUOT)
-    return StoreError(
-        f"cannot write the store at {path}: {error.strerror or error}; {'free some space, or ' * full}choose "
-        "another folder with --store=DIR"
-    )
+    cause = f"cannot write the store at {path}: {error.strerror or error}"
+    made = UnwritableStore(f"{cause}; {'free some space, or ' * full}choose another folder with --store=DIR")
+    made.in_place = f"{cause}; {'free some space' if full else 'make it writable'}, or work on a copy"
+    return made
+
+
+def describe_in_place(error: BaseException) -> str:
+    """Return the message of an error for a command that cannot choose another store."""
+    return error.in_place if isinstance(error, UnwritableStore) else str(error)

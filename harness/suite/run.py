@@ -114,8 +114,9 @@ def _report(directory: Path) -> Path:
 
 
 def explain(record: TestRecord, directory: Path, results: Results) -> str:
-    """A failed run in plain words."""
+    """Describe a failed run, which the user has just made, and the next steps."""
     from splitbrain.harness.report.words import brief
+    from splitbrain.harness.simulation.scenario import trust_flag
 
     lines = [f"{record.name}: {results.outcome}: {brief(results.summary, results.verdicts)}"]
     again = ["", f"report: {_report(directory)}", f"again:  {shlex.join(record.command)}"]
@@ -133,7 +134,7 @@ def explain(record: TestRecord, directory: Path, results: Results) -> str:
     lines += [f"problem: {problem.message}" for problem in results.problems]
     lines += again
     if results.outcome == "invalid" and (scenario := directory / "scenario.json").exists():
-        lines.append(f"shrink: {shlex.join(['splitbrain', 'shrink', str(scenario)])}")
+        lines.append(f"shrink: {shlex.join(['splitbrain', 'shrink', *trust_flag(scenario), str(scenario)])}")
     return "\n".join(lines)
 
 

@@ -13,6 +13,7 @@ caller is already code.
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
@@ -20,7 +21,7 @@ from splitbrain.harness import registry
 from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.systems import System, is_setting
 from splitbrain.harness.test import Workload
-from splitbrain.harness.trust import modules, settings
+from splitbrain.harness.trust import beside, modules, settings
 from splitbrain.harness.worlds import World
 
 if TYPE_CHECKING:
@@ -47,6 +48,19 @@ class Untrusted(Exception):
     def __init__(self, file: Path, field: str, value: str, reason: str) -> None:
         shown = value if len(value) <= _SHOWN_MAX else f"{value[:_SHOWN_MAX]}..."
         super().__init__(f"{file}: {field} {shown!r} {reason}; if you trust this file, add --trust")
+
+
+def flag_for(check: Callable[[], object]) -> list[str]:
+    """Return `["--trust"]` if a new process would refuse the file that `check` checks, or else `[]`.
+
+    Use it only to print a command for a file that the user has just made.
+    """
+    try:
+        with modules.predicting():
+            check()
+    except (Untrusted, registry.UnknownName):
+        return ["--trust"]
+    return []
 
 
 def check_code(file: Path, kind: str, name: str) -> None:
@@ -97,7 +111,10 @@ def _check_class(file: Path, kind: str, name: str, protocol: type) -> None:
         raise Untrusted(file, kind, name, "is not the name of a module")
     found = modules.find(module)
     if found is None:
-        return  # the registry will report it, and has nothing to import
+        error = registry.no_module(kind, name, module.partition(".")[0])
+        if (directory := beside.directory_of(module, file)) is None:
+            raise error
+        raise registry.UnknownName(f"{error}, but in {directory}; if you trust this file, add --trust")
     if (reason := modules.refusal(found, file)) is not None:
         raise Untrusted(file, kind, name, reason)
     named = registry.load(kind, name, search_here=found.needs_current_directory)

@@ -17,6 +17,7 @@ import re
 import sys
 from collections import deque
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
@@ -26,6 +27,8 @@ _OURS = frozenset({"splitbrain", "harness", "workloads", "nemesis", "checkers"})
 _MODULES_MAX = 100
 """How many modules are read in the search for an import of splitbrain."""
 _STAMP = re.compile(r"\d{8}T\d{6}(-\d+)?")
+
+_is_predicting = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +62,17 @@ def find(name: str) -> Found | None:
     return found if found.specs or name in sys.modules else None
 
 
+@contextmanager
+def predicting() -> Iterator[None]:
+    """Make `refusal` answer for a new process, which has neither this one's modules nor its import path."""
+    global _is_predicting
+    before, _is_predicting = _is_predicting, True
+    try:
+        yield
+    finally:
+        _is_predicting = before
+
+
 def refusal(found: Found, file: Path) -> str | None:
     """Return why `file` may not have the module imported, or None if it may."""
     parts = found.name.split(".")
@@ -66,7 +80,8 @@ def refusal(found: Found, file: Path) -> str | None:
         return "is not an adapter"
     # Old names of splitbrain's modules are aliases without a file.
     is_alias = not found.files and not any(spec.submodule_search_locations for spec in found.specs)
-    if found.name in sys.modules or parts[0] == "splitbrain" or (parts[0] in _OURS and is_alias):
+    is_loaded = found.name in sys.modules and not _is_predicting
+    if is_loaded or parts[0] == "splitbrain" or (parts[0] in _OURS and is_alias):
         return None
     for source in found.files:
         if _has_arrived_with(file, source, found):
@@ -105,18 +120,21 @@ def _has_arrived_with(file: Path, source: Path, found: Found) -> bool:
     package = root / found.name.partition(".")[0]
     here = Path.cwd()
     # Python puts the current directory first for `-m` and `-c`. Anywhere else, the user has put it there.
-    is_implicit = root == here and here not in (Path(entry).resolve() for entry in sys.path[1:])
+    chosen = (
+        filter(None, os.environ.get("PYTHONPATH", "").split(os.pathsep)) if _is_predicting else sys.path[1:]
+    )
+    is_implicit = root == here and here not in (Path(entry).resolve() for entry in chosen)
     if (source.parent / "test.json").exists() and (source.parent / "history.jsonl").exists():
         return True
     for directory in {Path(os.path.abspath(file)).parent, file.parent.resolve(), file.resolve().parent}:
-        if is_implicit and here in _surroundings(directory):
+        if is_implicit and here in surroundings(directory):
             return True
         if directory.is_relative_to(package) and (root == here or source.is_relative_to(directory)):
             return True
     return False
 
 
-def _surroundings(directory: Path) -> list[Path]:
+def surroundings(directory: Path) -> list[Path]:
     """Return the directories that an archive with a file in `directory` has probably been unpacked into."""
     if not any((directory / name).exists() for name in ("test.json", "night.json")):
         return [directory]

@@ -2,19 +2,24 @@
 
 import json
 import os
+import shlex
 import shutil
 import subprocess
 import sys
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
+import msgspec
 import pytest
 
 from splitbrain.harness import registry, store, trust
 from splitbrain.harness.cli import main
+from splitbrain.harness.index.view import next_step
 from splitbrain.harness.report import embedded_run
-from splitbrain.harness.simulation.scenario import Fault, Scenario, check_trust, encode
+from splitbrain.harness.simulation.scenario import Fault, Scenario, check_trust, encode, trust_flag
 from splitbrain.harness.store import night, software_versions
+from splitbrain.harness.suite.run import explain
 
 STORED = Path(__file__).parent / "execution" / "stored"
 FORMATS = ["register-ba1630d", "replay-d0c180e", "replay-format-2"]
@@ -349,3 +354,107 @@ def test_a_trusted_night_is_resumed(ran, capsys, monkeypatch):
     adapter("store/mine.py", ran)
     main(["night", "--resume", "--trust"])
     assert "1 runs planned" in capsys.readouterr().out
+
+
+# --- Modules beside a trusted file
+
+
+@pytest.mark.parametrize("run", ["theirs/run", f"theirs/{RUN}"])
+def test_a_trusted_run_finds_its_workload_beside_it(run, ran, capsys):
+    stored_run(run, workload="mine:Work", system="absent:Store")
+    adapter("theirs/mine.py", ran)
+    assert_refused(capsys, "check", run)
+    assert not ran.exists()
+    assert main(["check", "--trust", run]) == store.EXIT_CODES[store.read_results(Path(run)).outcome]
+    assert ran.exists()
+
+
+def test_each_trusted_run_gets_its_own_module(tmp_path):
+    for name in ("a", "b"):
+        stored_run(f"{name}/run", workload="mine:Work")
+        adapter(f"{name}/mine.py", tmp_path / name)
+    path = list(sys.path)
+    main(["check", "--trust", "a/run", "b/run"])
+    assert (tmp_path / "a").exists() and (tmp_path / "b").exists()
+    assert sys.path == path
+
+
+def test_the_users_module_comes_before_the_one_beside_the_file(ran, tmp_path):
+    stored_run("theirs/run", workload="mine:Work")
+    adapter("theirs/mine.py", ran)
+    adapter("mine.py", tmp_path / "own")
+    main(["check", "--trust", "theirs/run"])
+    assert (tmp_path / "own").exists() and not ran.exists()
+
+
+@pytest.mark.parametrize("file", ["theirs/s.json", "theirs/failures/s.json"])
+def test_a_trusted_scenario_finds_its_adapter_beside_it(file, ran, capsys, here):
+    adapter("theirs/mine.py", ran)
+    assert_refused(capsys, "replay", scenario(file, system="mine:Store"), code=64)
+    assert not ran.exists()
+    main(["replay", "--trust", file])
+    assert ran.exists()
+    env, path, *_ = store.read_test(Path("store/latest")).command
+    assert env == "env" and path.startswith("PYTHONPATH=") and path.endswith(str(here / "theirs"))
+
+
+def test_an_own_workload_judges_a_run_whose_adapter_is_absent(ran):
+    stored_run(RUN, workload="mine:Work", system="absent:Store")
+    adapter("mine.py", ran)
+    assert main(["check", RUN]) == store.EXIT_CODES[store.read_results(Path(RUN)).outcome]
+
+
+@pytest.mark.parametrize("name", ["absent:Store", "absent.module:Store", "../absent:Store"])
+def test_a_module_that_is_not_found_is_never_imported(name, monkeypatch):
+    monkeypatch.setattr(registry, "load", lambda *_, **__: pytest.fail("imported"))
+    with pytest.raises((registry.UnknownName, trust.Untrusted), match="module"):
+        trust.check_code(Path("s.json"), "system", name)
+
+
+# --- Printed commands
+
+
+@pytest.mark.parametrize(("fields", "flag"), [({}, ""), ({"agent": ["python", "agent.py"]}, "--trust ")])
+def test_the_hint_after_a_run_has_trust_only_if_it_needs_it(fields, flag):
+    run = Path(stored_run(RUN))
+    file = scenario(run / "scenario.json", **fields)
+    results = msgspec.structs.replace(store.read_results(run), outcome="invalid")
+    assert explain(store.read_test(run), run, results).endswith(f"shrink: splitbrain shrink {flag}{file}")
+
+
+@pytest.mark.parametrize(("file", "flag"), [("failures/s.json", []), ("s.json", ["--trust"])])
+def test_a_hint_predicts_what_a_process_without_the_adapter_needs(file, flag, ran):
+    adapter("mine.py", ran)
+    registry.system("mine:Store")
+    assert trust_flag(Path(scenario(file, system="mine:Store"))) == flag
+
+
+def test_the_hint_after_a_sweep_has_trust_for_an_agent(capsys, monkeypatch):
+    def sweep(plan, seeds, *, tally, **_):
+        tally.last_kept = Path(scenario("failures/s.json", agent=["python", "agent.py"]))
+
+    monkeypatch.setattr("splitbrain.harness.simulation.sweep.sweep", sweep)
+    main(["sweep", "--seeds=1", "--workload=register"])
+    assert "in failures: splitbrain shrink --trust makes" in capsys.readouterr().out
+
+
+def test_the_hint_after_a_night_has_its_store_and_trust(monkeypatch, capsys):
+    def interrupt(self):
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    monkeypatch.setattr("splitbrain.harness.night.scheduler.Conductor.finished", interrupt)
+    interrupted_night(options=["--agent=mine"])
+    Path("store").rename("my store")
+    words = ["night", "--resume", "--store=my store", "--trust"]
+    assert main(words) == 130
+    assert capsys.readouterr().err.endswith(f"continue it with splitbrain {shlex.join(words)}\n")
+
+
+def test_an_index_mentions_trust_but_leaves_it_out_of_the_command():
+    run = Path(stored_run(RUN, agent=["theirs"]))
+    scenario(run / "scenario.json", agent=["theirs"])
+    digest = SimpleNamespace(run=RUN.removeprefix("store/"), outcome="invalid")
+    step = next_step(Path("store"), SimpleNamespace(runs=[digest], last=digest))
+    assert step.command == f"splitbrain shrink {RUN}/scenario.json"
+    assert "if you made this run" in step.title

@@ -1,0 +1,56 @@
+"""Suggests the option that lets `splitbrain check` judge a history whose functions its model lacks."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Mapping
+
+from splitbrain.harness.history import History
+
+_SHOWN_MAX = 4
+_CHECKERS: Mapping[str, Collection[str]] = {
+    "bank": {"read", "transfer"},
+    "set-full": {"add", "read"},
+    "set-final": {"add", "read"},
+    "counter-bounds": {"add", "read"},
+    "list-append": {"txn"},
+    "rw-register": {"txn"},
+    "unique-ids": {"generate"},
+}
+"""The functions of the checkers that are no models of linearizability, and so declare none."""
+
+
+def advise(history: History, model: str, models: Mapping[str, Collection[str]]) -> str | None:
+    """Return the next step, or None if `model` has all functions of the history or declares none.
+
+    `models` has the functions of each model of linearizability.
+    """
+    functions = {**_CHECKERS, **{name: known for name, known in models.items() if known}}
+    used = {history.fs[f] for f in set(history.operations.f.tolist())}
+    known = set(functions.get(model) or _CHECKERS.get(model.partition(":")[0], ()))
+    if not known or used <= known:
+        return None
+    if fitting := _fitting(history, used, functions):
+        return f"try {' or '.join(f'--model={name}' for name in fitting[:_SHOWN_MAX])}"
+    strange = sorted(used - known)
+    meant = sorted(known - used or known, key=lambda f: (f != "read", f))
+    example = shlex.quote(f"--function={meant[0]}={strange[0][:40]}")
+    return (
+        f"if {strange[0][:40]} is another name for {' or '.join(meant)}, say so for each such function, as "
+        f"in {example}; otherwise choose a --model from docs/checkers.md"
+    )
+
+
+def _fitting(history: History, used: set[str], functions: Mapping[str, Collection[str]]) -> list[str]:
+    """Return the checkers and models that have these functions and fit the values, the likeliest first."""
+    names = [name for name in functions if used.issubset(functions[name])]
+    values = (op.value for op in history.ops if op.type == "ok" and op.f in ("read", "txn"))
+    unfit: Collection[str] = ()
+    if used == {"txn"}:
+        steps = (step for value in values if isinstance(value, list | tuple) for step in value)
+        appends = any(isinstance(step, list | tuple) and "append" in step[:1] for step in steps)
+        unfit = ("rw-register", "multi-register") if appends else ("list-append",)
+    elif used == {"add", "read"}:
+        counts = any(isinstance(value, int | float) for value in values)
+        unfit = ("set-full", "set-final", "set") if counts else ("counter-bounds", "counter")
+    return [name for name in names if name not in unfit]

@@ -1,0 +1,42 @@
+"""The functions that the operations of a scenario may have, for each built-in workload.
+
+A custom workload does not declare its functions, and its client may know more than its generator draws.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+_REGISTER = ("read", "write", "cas")
+_LOCK = ("acquire", "release", "use", "read")
+_SERVICES = ("register", "deregister", "discover")
+
+FUNCTIONS: Mapping[str, tuple[str, ...]] = {
+    "register": _REGISTER,
+    "set": ("add", "read"),
+    "session": ("read", "write"),
+    "watch": ("watch", "write"),
+    "lock": _LOCK,
+    "mutex": _LOCK,
+    "leader": ("acquire", "release", "observe"),
+    "semaphore": ("acquire", "release", "read"),
+    "append": ("txn",),
+    "wr": ("txn",),
+    "bank": ("read", "transfer"),
+    "long-fork": ("txn",),
+    "queue": ("enqueue", "dequeue"),
+    "kafka": ("send", "poll", "commit", "resume", "drain"),
+    "stack": ("push", "pop", "peek"),
+    "priority-queue": ("insert", "delete-min", "peek"),
+    "log": ("append", "read", "tail"),
+    "mutable-set": ("add", "remove", "contains", "read"),
+    "counter": ("add", "read"),
+    "echo": ("echo",),
+    "ids": ("generate",),
+    "gossip": ("members",),
+    "events": ("fire", "events"),
+    "services": _SERVICES,
+    "cross-dc": _REGISTER,
+    "failover": (*_SERVICES, "nearest"),
+    "coordinates": ("coordinates",),
+}

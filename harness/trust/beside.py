@@ -1,0 +1,42 @@
+"""Finds the modules that lie beside a trusted file, after those of the user's own import path."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from splitbrain.harness import registry
+from splitbrain.harness.trust.modules import surroundings
+
+
+def directories(file: Path) -> list[Path]:
+    """Return where the modules of a scenario, report or run may lie, nearest first."""
+    path = file.resolve()
+    directory = path if path.is_dir() else path.parent
+    around = surroundings(directory)
+    # A project keeps its modules next to its store and to a sweep's failures.
+    is_in_project = len(around) > 2 or directory.name == "failures"
+    return [*around, around[-1].parent] if is_in_project else around
+
+
+def directory_of(module: str, file: Path) -> Path | None:
+    """Return the directory beside `file` that has the module or its package. Nothing is imported."""
+    top = module.partition(".")[0]
+    names = (f"{top}.py", f"{top}/__init__.py") if top.isidentifier() else ()
+    return next((one for one in directories(file) for name in names if os.path.isfile(one / name)), None)
+
+
+@contextmanager
+def searched(file: Path, *, is_trusted: bool) -> Iterator[None]:
+    """Let the registry find modules beside `file` within a block, if the file is trusted."""
+    with registry.also_searching(directories(file) if is_trusted else []):
+        yield
+
+
+def environment(file: Path) -> list[str]:
+    """Return the words that let a trusted command on `file` import what was found beside another file."""
+    missed = [str(one) for one in registry.also_used() if one not in directories(file)]
+    own = filter(None, [os.environ.get("PYTHONPATH")])
+    return ["env", f"PYTHONPATH={os.pathsep.join([*own, *missed])}"] if missed else []
