@@ -170,8 +170,8 @@ def _told(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
         )
     if record.workload not in workloads.registry():
         raise registry.UnknownName(
-            f"the workload {record.workload} is not built in, and code that a report names is never run: "
-            "judge the history with --model"
+            f"the workload {record.workload} is not built in, and a report's code is not imported: judge the "
+            "history with --model, or if you trust this file, add --trust"
         )
     chosen = workload(record.workload)
     return _recorded_system(record, chosen), chosen, frozenset(record.said.capabilities)
