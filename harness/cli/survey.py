@@ -34,8 +34,8 @@ if TYPE_CHECKING:
 RUNS = 3
 FILE, TABLE = "survey.json", "survey.md"
 """In the store."""
-_MARK = "| system |"
-"""How the table begins."""
+_MARK = "| system | known result |"
+"""How the table begins. The page may have other tables of systems."""
 _DIFFERS, _UNTRIED, _USAGE_ERROR, _INTERRUPTED = 1, 2, 64, 130
 
 
@@ -219,7 +219,7 @@ def _links(row: Row, root: str) -> str:
 
 
 def _table(rows: Sequence[Row], links: Sequence[str]) -> Iterator[str]:
-    yield f"{_MARK} known result | options | expected | found, run by run | report |"
+    yield f"{_MARK} options | expected | found, run by run | report |"
     yield "|---|---|---|---|---|---|"
     for row, link in zip(rows, links, strict=True):
         known = row.known

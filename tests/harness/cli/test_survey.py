@@ -22,11 +22,12 @@ def row(system: str, expected: str, *outcomes: str) -> Row:
 
 def test_a_survey_of_one_system_leaves_the_others_and_the_page_around_the_table(tmp_path: Path) -> None:
     table = tmp_path / "page.md"
-    table.write_text("Before.\n\n| system | old |\n|---|---|\n| gone | x |\n\nAfter.\n")
+    before = "Before.\n\n| system | setting |\n|---|---|\n| kept | x |\n\n"
+    table.write_text(before + "| system | known result |\n|---|---|\n| gone | x |\n\nAfter.\n")
     for system in ("redis", "etcd"):
         write(row(system, "valid", "valid", "invalid"), tmp_path / "store", table)
     text = table.read_text()
-    assert text.startswith("Before.\n\n| system |") and text.endswith("|\n\nAfter.\n")
+    assert text.startswith(before + "| system |") and text.endswith("|\n\nAfter.\n")
     assert "gone" not in text and "**valid, invalid; expected valid**" in text
     assert text.index("| etcd 1.0 |") < text.index("| redis 1.0 |"), "as the registry has them"
     assert "(page-reports.md#2-redis)" in text
