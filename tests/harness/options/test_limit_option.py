@@ -94,7 +94,7 @@ def test_the_command_that_repeats_a_run_keeps_its_limits():
     ("fields", "shown"),
     [
         ({"operations": [[0, 0, "cas", "k", [1]]]}, "cas k [1]"),
-        ({"operations": [[0, 0, "txn", None, [["r", 1], 1]]]}, "txn [['r', 1], 1]"),
+        ({"workload": "append", "operations": [[0, 0, "txn", None, [["r", 1], 1]]]}, "txn [['r', 1], 1]"),
         ({"faults": [[0, "start-network", {"links": "all", "reset_seconds": 1}]]}, "on all"),
         ({"faults": [[0, "stop-kill", {"nodes": [1], "cut": 1, "links": [[1]]}]]}, "1; 1; on [[1]]"),
     ],
