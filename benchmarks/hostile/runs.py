@@ -53,7 +53,7 @@ _SCENARIO = {
     "datacenters": 2,
     "extra": {"a": "1"},
     "left_out": ["n2"],
-    "operations": [[0, 0, "txn", None, [["append", 1, 2], ["r", 1, None]]], [0.5, 1, "cas", "k", [1, 2]]],
+    "operations": [[0, 0, "txn", None, [["append", 1, 2], ["r", 1, None]]], [0.5, 1, "txn", "k", [1, 2]]],
     "departures": [["n1>n2 datagram", 1, "late", 1.5]],
 }
 
