@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Collection, Mapping
+from itertools import islice
 
 from splitbrain.harness.history import History
+from splitbrain.harness.verdict import Verdict
 
 _SHOWN_MAX = 4
+_SAMPLE_MAX = 10_000
+_LISTS = (list, tuple, set, frozenset)
 _CHECKERS: Mapping[str, Collection[str]] = {
     "bank": {"read", "transfer"},
     "set-full": {"add", "read"},
@@ -18,6 +22,15 @@ _CHECKERS: Mapping[str, Collection[str]] = {
     "unique-ids": {"generate"},
 }
 """The functions of the checkers that are no models of linearizability, and so declare none."""
+
+
+class NotJudged:
+    """Takes the place of the default model where `doubt_register` has a doubt."""
+
+    name = "linearizable"
+
+    def check(self, history: History) -> Verdict:
+        return Verdict(checker=self.name, valid="unknown", summary="Not judged: this may be no register.")
 
 
 def advise(history: History, model: str, models: Mapping[str, Collection[str]]) -> str | None:
@@ -39,6 +52,28 @@ def advise(history: History, model: str, models: Mapping[str, Collection[str]]) 
         f"if {strange[0][:40]} is another name for {' or '.join(meant)}, say so for each such function, as "
         f"in {example}; otherwise choose a --model from docs/checkers.md"
     )
+
+
+def doubt_register(history: History) -> str | None:
+    """Return why reads and writes are probably not those of a register, with the next step; or None.
+
+    Jepsen's long-fork, comments and sequential tests use the same functions, and would all be `invalid`.
+    """
+    ops = list(islice(history.ops, _SAMPLE_MAX))
+    asked = [op.value for op in ops if op.type == "invoke" and op.f == "read"]
+    if any(isinstance(one, _LISTS) and one and isinstance(one[0], _LISTS) for one in asked):
+        return "its reads are lists of micro-operations: choose a --model, such as long-fork or rw-register"
+    read = [op.value for op in ops if op.type == "ok" and op.f == "read" and op.value is not None]
+    written = [op.value for op in ops if op.type == "invoke" and op.f == "write"]
+    if (
+        read
+        and all(isinstance(one, _LISTS) for one in read)
+        and not any(isinstance(one, _LISTS) for one in written)
+    ):
+        return (
+            "its reads return lists, which no write wrote: choose a --model, such as comments or sequential"
+        )
+    return None
 
 
 def _fitting(history: History, used: set[str], functions: Mapping[str, Collection[str]]) -> list[str]:

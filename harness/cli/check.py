@@ -297,6 +297,11 @@ def _judge_stored(
     if uses_model:
         default = _default_model(history) if options.initial is None else _DEFAULT_MODEL
         results = judge(history, [_checker(options, default, ours=ours)], [])
+        if results.outcome == "invalid" and options.model is None and not ours:
+            from splitbrain.harness.cli._advice import NotJudged, doubt_register
+
+            if doubt := doubt_register(history):
+                return judge(history, [NotJudged()], []), f"{doubt}, or --model={default} for a register"
         return results, _advise(history, options.model or default) if results.outcome == "unknown" else None
     test = stored_test(path, untrusted=stranger, own_code_only=not options.trust)
     checkers, safety_only = checkers_of(test), test.nemesis.safety_only
