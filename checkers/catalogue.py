@@ -8,8 +8,8 @@ follows the name after a colon is its argument: `bank:100` (the total), `long-fo
 guarantees), `servers:one-sequence` (versions number the writes to all keys together), `staleness:0.5`,
 `consistent-prefix:0.5`, `watch:1,10`, `gossip:10,20,30` and `rumours:2` (seconds: the bound; wake and settle,
 with `,stale` if answers may be; detect, converge and, if it is to be judged, remember; spread),
-`discovery:20` (seconds without a change), `indexes:stale` (if answers may be), `coordinates:0.2,0.5` (median
-and 95th percentile).
+`discovery:20` (seconds without a change), `indexes:stale` and `revisions:stale` (if answers may be),
+`coordinates:0.2,0.5` (median and 95th percentile).
 """
 
 from __future__ import annotations
@@ -39,6 +39,7 @@ NAMES = (
     "staleness",
     "consistent-prefix",
     "watch",
+    "revisions",
     "gossip",
     "rumours",
     "discovery",
@@ -129,6 +130,10 @@ def checker_named(name: str, elle_command: str | None = None, initial: Any = Non
             bounds = "" if argument == "stale" else argument.removesuffix(",stale")
             wake, settle = _numbers(bounds or "1,10", "WAKE,SETTLE")
             return Watch(wake, settle, fresh=not argument.endswith("stale"))
+        case "revisions":
+            from splitbrain.checkers.versions.revisions import Revisions
+
+            return Revisions(fresh=not _one_of(argument, "stale"))
         case "gossip":
             from splitbrain.checkers.membership.gossip import Gossip
 

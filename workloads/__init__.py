@@ -15,6 +15,7 @@ def registry() -> Mapping[str, str]:
         "set": "splitbrain.workloads.set:Set",
         "session": "splitbrain.workloads.session:Session",
         "watch": "splitbrain.workloads.watch:Watch",
+        "revisions": "splitbrain.workloads.revisions:Revisions",
         "lock": "splitbrain.workloads.lock:Lock",
         "mutex": "splitbrain.workloads.lock:Mutex",
         "leader": "splitbrain.workloads.leader:Leader",

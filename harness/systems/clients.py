@@ -71,6 +71,55 @@ class Watching(Protocol):
 
 
 @runtime_checkable
+class Revisioned(Protocol):
+    """A client of a store that numbers its writes by revisions, keeps past revisions, and streams changes.
+
+    Revisions are positive and may have gaps. A client has one watch at a time.
+    """
+
+    async def change(self, values: Mapping[str, Any]) -> tuple[int, Sequence[str]]:
+        """Put these values at one revision, and delete the keys whose value is None. Never retried.
+
+        Returns the revision and the keys that changed. Deleting a missing key is no change. If no key
+        changed, the revision is the store's current one.
+        """
+        ...
+
+    async def read_at(self, prefix: str, revision: int | None) -> tuple[int, Mapping[str, Versioned]]:
+        """Return the store's current revision, and the keys under the prefix at `revision` (None: now).
+
+        A key's version is the revision of its last put. Raises `Refused` for a compacted or future revision.
+        """
+        ...
+
+    async def compact(self, revision: int) -> None:
+        """Discard the history before this revision."""
+        ...
+
+    async def subscribe(self, key: str, is_prefix: bool, start: int | None) -> int:
+        """Replace the client's watch by one of a key or prefix, and return the store's current revision.
+
+        The watch delivers the changes from revision `start` on. With None, it delivers at least those after
+        the returned revision.
+        """
+        ...
+
+    async def request_progress(self) -> None:
+        """Ask for a progress notification on the watch. The system may ignore the request."""
+        ...
+
+    async def notifications(self, wait: float) -> Sequence[Mapping[str, Any]]:
+        """Return the watch's next notifications, or none after `wait` seconds. Any error ends the watch.
+
+        {"events": [[revision, key, value], ...]}   changes, as one message had them; a delete's value is None
+        {"progress": revision}                      all events up to this revision have been delivered
+        {"oldest": revision}                        the watch has ended: it needs a revision before this one,
+                                                    and those are compacted
+        """
+        ...
+
+
+@runtime_checkable
 class Transactional(Protocol):
     """A `KV` whose system reads several keys at one moment, and writes several at one moment, or none."""
 

@@ -7,13 +7,13 @@ https://etcd.io/docs/v3.4/learning/api_guarantees/.
 from __future__ import annotations
 
 import asyncio
-import base64
 import re
 import shutil
 import subprocess
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -21,14 +21,18 @@ import msgspec
 from splitbrain.harness.history import Versioned
 from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
+from splitbrain.harness.systems.etcd_client import LOCK_SECONDS as LOCK_SECONDS
+from splitbrain.harness.systems.etcd_client import EtcdKV as EtcdKV
+from splitbrain.harness.systems.etcd_client import Expired as Expired
 from splitbrain.harness.systems.http import HttpClient
-from splitbrain.harness.systems.keys import legible
 from splitbrain.harness.systems.known import Known
 from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, configurations
+from splitbrain.harness.systems.streams import open_stream
 from splitbrain.harness.worlds import Cluster
 
 GUARANTEES = "etcd documentation, KV API guarantees"
+WATCHES = "Watches are ordered, unique, reliable, atomic, resumable and bookmarkable"
 LOCKS = Promise(
     "A holder may lose the lock without knowing it; revisions are fencing tokens",
     "etcd documentation, Notes on the usage of lock and lease",
@@ -41,8 +45,6 @@ MUTEX = Promise(
 UNSYNCED = Exemption(
     "power cut", "etcd documentation, Configuration options: unsafe-no-fsync", recovers=False
 )
-LOCK_SECONDS = 2
-"""A lock is its holder's for so long without a sign. etcd allows no less: it has to outlast an election."""
 
 CLIENT_PORT = 2379
 PEER_PORT = 2380
@@ -130,6 +132,7 @@ class Etcd(System):
             "set": Promise(keys, GUARANTEES, single, lag),
             "session": Promise(keys, GUARANTEES, single),
             **dict.fromkeys(("append", "wr", "bank", "long-fork"), Promise(transactions, GUARANTEES, model)),
+            "revisions": Promise(f"{keys}. {WATCHES}", "etcd documentation, API guarantees", single),
             "lock": LOCKS,
             "mutex": MUTEX,
         }
@@ -331,7 +334,11 @@ class Etcd(System):
         return msgspec.json.decode(answer.body) if decoded else None  # some come in many pieces
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> KV:
-        return EtcdKV(HttpClient(cluster, node, CLIENT_PORT), serializable=options.reads == "stale")
+        client, connect = (
+            HttpClient(cluster, node, CLIENT_PORT),
+            partial(open_stream, cluster, node, CLIENT_PORT),
+        )
+        return EtcdKV(client, serializable=options.reads == "stale", connect=connect)
 
     def replicas(self, options: Options) -> Sequence[str]:
         return options.nodes
@@ -374,132 +381,3 @@ def _refusal(options: Options) -> str | None:
     )
     why = (told.stderr or told.stdout).strip().partition("\n")[0]
     return f"etcd refuses {' '.join(flags)}: {why}" if told.returncode else None
-
-
-class Expired(Refused):
-    """There is no such lease any more."""
-
-
-class EtcdKV:
-    """One client's connection to one member. Keys and values travel in base64, values as JSON."""
-
-    def __init__(self, client: HttpClient, *, serializable: bool) -> None:
-        self._client = client
-        self._serializable = serializable
-        self._leases: dict[str, str] = {}
-        """Those that end locks, by key."""
-
-    async def read(self, key: str) -> Any:
-        found = await self._range({"key": _encode(key)})
-        return found[key] if found else None
-
-    async def write(self, key: str, value: Any) -> None:
-        await self._call("kv/put", {"key": _encode(key), "value": _encode_value(value)})
-
-    async def cas(self, key: str, old: Any, new: Any) -> bool:
-        compare = {"key": _encode(key), "result": "EQUAL"}
-        if old is None:
-            compare |= {"target": "VERSION", "version": "0"}
-        else:
-            compare |= {"target": "VALUE", "value": _encode_value(old)}
-        put = {"requestPut": {"key": _encode(key), "value": _encode_value(new)}}
-        answer = await self._call("kv/txn", {"compare": [compare], "success": [put]})
-        return bool(answer.get("succeeded", False))
-
-    async def delete(self, key: str) -> None:
-        await self._call("kv/deleterange", {"key": _encode(key)})
-
-    async def scan(self, prefix: str) -> dict[str, Any]:
-        end = prefix[:-1] + chr(ord(prefix[-1]) + 1)
-        return await self._range({"key": _encode(prefix), "range_end": _encode(end)})
-
-    async def read_all(self, keys: Sequence[str]) -> dict[str, Versioned]:
-        ranges = [{"requestRange": {"key": _encode(key), "serializable": self._serializable}} for key in keys]
-        answer = await self._call("kv/txn", {"success": ranges})
-        found = dict.fromkeys(keys, Versioned(None, 0))
-        for response in answer["responses"]:
-            for pair in response["response_range"].get("kvs", ()):
-                found[_decode(pair["key"])] = Versioned(_decode_value(pair), int(pair["mod_revision"]))
-        return found
-
-    async def write_all(self, values: Mapping[str, Any], versions: Mapping[str, int]) -> bool:
-        # The mod_revision of a missing key is 0.
-        compares = [
-            {"key": _encode(key), "target": "MOD", "result": "EQUAL", "mod_revision": str(version)}
-            for key, version in versions.items()
-        ]
-        puts = [
-            {"requestPut": {"key": _encode(key), "value": _encode_value(value)}}
-            for key, value in values.items()
-        ]
-        answer = await self._call("kv/txn", {"compare": compares, "success": puts})
-        return bool(answer.get("succeeded", False))
-
-    # --- Locks, as etcd's own library makes them: a key that goes with a lease
-
-    async def acquire(self, key: str) -> int:
-        await self.release(key)
-        lease = (await self._call("lease/grant", {"TTL": LOCK_SECONDS}))["ID"]
-        self._leases[key] = lease
-        free = {"key": _encode(key), "target": "CREATE", "result": "EQUAL", "create_revision": "0"}
-        put = {"requestPut": {"key": _encode(key), "value": _encode_value(lease), "lease": lease}}
-        answer = await self._call("kv/txn", {"compare": [free], "success": [put]})
-        if not answer.get("succeeded", False):
-            raise Refused("another one has it")
-        return int(answer["header"]["revision"])
-
-    async def use(self, key: str, token: int) -> None:
-        guard = {"key": _encode(key), "target": "CREATE", "result": "EQUAL", "create_revision": str(token)}
-        put = {"requestPut": {"key": _encode(f"{key}/used"), "value": _encode_value(token)}}
-        answer = await self._call("kv/txn", {"compare": [guard], "success": [put]})
-        if not answer.get("succeeded", False):
-            raise Refused("the lock is lost")
-
-    async def release(self, key: str) -> None:
-        lease = self._leases.pop(key, None)
-        if lease is not None:
-            with suppress(Expired):
-                await self._call("lease/revoke", {"ID": lease})
-
-    async def everything(self) -> dict[str, Versioned]:
-        """All keys, with their versions. (From the key of one zero byte to that end means all.)"""
-        request = {"key": _encode("\0"), "range_end": _encode("\0"), "serializable": self._serializable}
-        answer = await self._call("kv/range", request)
-        pairs: Sequence[dict[str, str]] = answer.get("kvs", ())
-        return {
-            _decode(pair["key"]): Versioned(legible(pair.get("value")), int(pair["mod_revision"]))
-            for pair in pairs
-        }
-
-    async def close(self) -> None:
-        await self._client.close()
-
-    async def _range(self, request: dict[str, Any]) -> dict[str, Any]:
-        answer = await self._call("kv/range", request | {"serializable": self._serializable})
-        pairs: Sequence[dict[str, str]] = answer.get("kvs", ())
-        return {_decode(pair["key"]): _decode_value(pair) for pair in pairs}
-
-    async def _call(self, method: str, request: dict[str, Any]) -> dict[str, Any]:
-        answer = await self._client.request("POST", f"/v3/{method}", msgspec.json.encode(request))
-        if answer.status == 404:
-            raise Expired(answer.text())
-        if answer.status != 200:
-            # "request timed out", "leader changed", ...: none of them says that it has not happened.
-            raise Indeterminate(f"{answer.status} {answer.text()}")
-        return msgspec.json.decode(answer.body, type=dict[str, Any])
-
-
-def _encode(text: str) -> str:
-    return base64.b64encode(text.encode()).decode()
-
-
-def _decode(text: str) -> str:
-    return base64.b64decode(text).decode(errors="backslashreplace")
-
-
-def _decode_value(pair: Mapping[str, str]) -> Any:
-    return legible(pair.get("value"))  # the gateway omits an empty value
-
-
-def _encode_value(value: Any) -> str:
-    return base64.b64encode(msgspec.json.encode(value)).decode()

@@ -3,15 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
+import pytest
+
+from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.etcd import Etcd, EtcdKV
+from splitbrain.harness.systems.etcd_watch import WatchStream
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import Cluster
+from splitbrain.harness.worlds.netns.cluster import Netns
 from tests.support.nemeses import NODES, Watched, on_cluster
 
 
@@ -50,3 +56,65 @@ def test_the_gateway_omits_an_empty_value() -> None:
     kv = EtcdKV(SimpleNamespace(request=AsyncMock(return_value=response)), serializable=False)
     assert asyncio.run(kv.read("x")) == ""
     assert asyncio.run(kv.everything()) == {"x": ("", 7)}
+
+
+@pytest.mark.parametrize(("reads", "model"), [("consistent", "linearizable"), ("stale", "consistent-prefix")])
+def test_the_promise_of_revisions_follows_the_reads(reads, model):
+    assert Etcd().promises(Options(("n1",), servers=1, reads=reads))["revisions"].model == model
+
+
+@pytest.mark.parametrize("end", [b"", b"0\r\n\r\n", b'd\r\n{"error":{}}\n\r\n', b"not a chunk\r\n"])
+def test_a_watch_joins_the_pieces_of_a_response_and_is_refused_when_it_ends(end):
+    head = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
+    pieces = [head, b'a\r\n{"result":\r\n9\r\n{"a"', b":1}}\n\r\n", end, b""]
+    watch = WatchStream(SimpleNamespace(read=AsyncMock(side_effect=pieces)), Mock())
+    assert asyncio.run(watch.receive()) == {"a": 1}
+    with pytest.raises(Refused, match="the watch has ended"):
+        asyncio.run(watch.receive())
+
+
+async def use_revisions(kv):
+    async def receive():
+        while not (notifications := await kv.notifications(1.0)):
+            pass
+        return notifications
+
+    start = await kv.subscribe("k/", True, None)
+    assert await kv.change({"k/a": 1, "k/b": 2, "k/c": None}) == (start + 1, ["k/a", "k/b"])
+    assert await receive() == [{"events": [[start + 1, "k/a", 1], [start + 1, "k/b", 2]]}]
+    await kv.request_progress()
+    assert await receive() == [{"progress": start + 1}]
+
+    assert await kv.change({"k/a": None}) == (start + 2, ["k/a"])
+    assert await kv.change({"k/a": None}) == (start + 2, [])
+    assert await kv.change({"k/b": 3}) == (start + 3, ["k/b"])
+    assert await kv.read_at("k/", start + 2) == (start + 3, {"k/b": (2, start + 1)})
+    await kv.subscribe("k/a", False, start + 2)
+    assert await receive() == [{"events": [[start + 2, "k/a", None]]}]
+
+    await kv.compact(start + 3)
+    for revision in (start + 2, start + 4):
+        with pytest.raises(Refused, match="required revision"):
+            await kv.read_at("k/", revision)
+    await kv.subscribe("k/", True, start + 1)
+    assert await receive() == [{"oldest": start + 3}]
+
+
+@pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")
+def test_a_real_member_serves_revisions_and_watches(tmp_path):
+    world, system, options = Netns(), Etcd(), Options(("n1",), servers=1)
+
+    async def main():
+        cluster = await world.open(options.nodes, tmp_path, 1)
+        try:
+            await system.install(cluster, options, "n1")
+            await system.start(cluster, options, "n1")
+            await system.await_ready(cluster, options, 60)
+            kv = await system.kv(cluster, options, "n1")
+            async with asyncio.timeout(60):
+                await use_revisions(kv)
+            await kv.close()
+        finally:
+            await cluster.close()
+
+    world.run(main())

@@ -1,0 +1,285 @@
+"""The operations of a history with revisions, and the log of changes that they prove."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from operator import attrgetter
+from typing import Any, NamedTuple
+
+import msgspec
+
+from splitbrain.checkers._common.describe import value_text
+from splitbrain.harness.history import History, Op
+
+Value = int | str | None
+"""None stands for a deleted key."""
+
+
+class Call(NamedTuple):
+    """An operation that succeeded or, without `ended`, whose outcome is unknown."""
+
+    begun: Op
+    ended: Op | None
+
+    def __str__(self) -> str:
+        node = f" on {self.begun.node}" if self.begun.node else ""
+        return f"the {self.begun.f} of process {self.begun.process}{node} at {self.begun.time / 1e9:.3f} s"
+
+    @property
+    def last_index(self) -> int:
+        return (self.ended or self.begun).index
+
+
+class Anomaly(NamedTuple):
+    kind: str
+    text: str
+    calls: tuple[Call, ...]
+
+
+class Change(NamedTuple):
+    """A put or delete of one key at one revision, and the operation that proves it."""
+
+    revision: int
+    key: str
+    value: Value
+    witness: Call
+
+    def __str__(self) -> str:
+        what = "the delete of" if self.value is None else f"the put of {value_text(self.value)} to"
+        return f"{what} {self.key} at revision {self.revision}"
+
+
+class Selection(NamedTuple):
+    """One key, or all keys with a prefix."""
+
+    key: str
+    is_prefix: bool
+
+    def __str__(self) -> str:
+        return f"{self.key}*" if self.is_prefix else self.key
+
+    def has(self, key: str) -> bool:
+        return key.startswith(self.key) if self.is_prefix else key == self.key
+
+
+@dataclass(slots=True, eq=False)
+class Write:
+    call: Call
+    values: dict[str, Value]
+    revision: int | None = None
+    """From its response or, without one, from the first operation that shows a value of it."""
+    changed: list[str] = field(default_factory=list)
+
+
+class Read(NamedTuple):
+    call: Call
+    selection: Selection
+    at: int
+    revision: int
+    """The store's, when it served the read."""
+    items: dict[str, Change]
+
+
+class Notification(NamedTuple):
+    call: Call
+    events: list[Change]
+    progress: int | None
+    oldest: int | None
+
+
+class Watch(NamedTuple):
+    call: Call
+    selection: Selection
+    start: int | None
+    revision: int
+    """The store's, when it created the watch."""
+    notifications: list[Notification]
+
+    def __str__(self) -> str:
+        start = f"after revision {self.revision}" if self.start is None else f"from revision {self.start}"
+        return f"{self.call} ({self.selection} {start})"
+
+
+class _WriteResult(msgspec.Struct):
+    revision: int
+    changed: list[str]
+
+
+class _ReadResult(msgspec.Struct):
+    revision: int
+    items: dict[str, tuple[Value, int]]
+
+
+class _WatchArgument(msgspec.Struct):
+    prefix: bool
+    start: int | None
+
+
+class _Polled(msgspec.Struct, forbid_unknown_fields=True):
+    events: list[tuple[int, str, Value]] = []
+    progress: int | None = None
+    oldest: int | None = None
+
+
+class Calls:
+    """The writes, reads and watches of a history. Raises ValueError at an operation of another format."""
+
+    def __init__(self, history: History) -> None:
+        self.writes: list[Write] = []
+        self.reads: list[Read] = []
+        self.watches: list[Watch] = []
+        self._open: dict[int | str, Watch] = {}
+        self.puts: dict[tuple[str, Value], Write] = {}
+        for begun, ended in history.pairs():
+            try:
+                if ended is not None and ended.type == "ok":
+                    self._add(Call(begun, ended), ended.value)
+                elif begun.f == "write" and (ended is None or ended.type == "info"):
+                    self._add_write(Call(begun, None))
+            except (ValueError, msgspec.ValidationError) as error:
+                place = f"{history.source}:{history.line(begun.index)}"
+                raise ValueError(f"{place}: this {begun.f} cannot be checked: {error}") from error
+
+    def _add(self, call: Call, result: Any) -> None:
+        begun = call.begun
+        match begun.f:
+            case "write":
+                write, written = self._add_write(call), msgspec.convert(result, _WriteResult)
+                if not write.values.keys() >= set(written.changed):
+                    raise ValueError("its result has a key that its argument lacks")
+                write.revision = written.revision
+                write.changed = [k for k, v in write.values.items() if v is not None or k in written.changed]
+            case "read":
+                at, read = msgspec.convert(begun.value, int | None), msgspec.convert(result, _ReadResult)
+                items = {
+                    key: Change(version, key, value, call) for key, (value, version) in read.items.items()
+                }
+                selection = Selection(msgspec.convert(begun.key, str), is_prefix=True)
+                self.reads.append(Read(call, selection, at or read.revision, read.revision, items))
+            case "watch":
+                asked = msgspec.convert(begun.value, _WatchArgument)
+                selection = Selection(msgspec.convert(begun.key, str), asked.prefix)
+                watch = Watch(call, selection, asked.start, msgspec.convert(result, int), [])
+                self._open[begun.process] = watch
+                self.watches.append(watch)
+            case "poll":
+                if begun.process not in self._open:
+                    raise ValueError("its process has no watch")
+                for polled in msgspec.convert(result, list[_Polled]):
+                    events = [Change(*event, call) for event in polled.events]
+                    notification = Notification(call, events, polled.progress, polled.oldest)
+                    self._open[begun.process].notifications.append(notification)
+
+    def _add_write(self, call: Call) -> Write:
+        write = Write(call, msgspec.convert(call.begun.value, dict[str, Value]))
+        for key, value in write.values.items():
+            if value is not None and self.puts.setdefault((key, value), write) is not write:
+                raise ValueError(f"{value_text(value)} was put to {key} before; values must be unique")
+        self.writes.append(write)
+        return write
+
+    def events(self) -> Iterator[Change]:
+        for watch in self.watches:
+            for notification in watch.notifications:
+                yield from notification.events
+
+
+_REVISION = attrgetter("revision")
+
+
+class Log:
+    """The changes that certainly happened. One that contradicts the others is left out, as an anomaly."""
+
+    def __init__(self, calls: Calls) -> None:
+        self.anomalies: list[Anomaly] = []
+        self._puts = calls.puts
+        self._owners: dict[int, Write] = {}
+        self._changes: dict[tuple[int, str], Change] = {}
+        self._first_unknown_delete: dict[str, int] = {}
+        for write in calls.writes:
+            if write.call.ended is None:
+                for key in (key for key, value in write.values.items() if value is None):
+                    self._first_unknown_delete.setdefault(key, write.call.begun.index)
+            elif write.changed and write.revision is not None:
+                self._place(write, write.revision, write.call)
+        self._acknowledged = sorted(self._owners)
+        shown = [*calls.events(), *(item for read in calls.reads for item in read.items.values())]
+        # Puts come first: their values identify the writes of unknown outcome.
+        for change in sorted(shown, key=lambda one: (one.value is None, one.witness.last_index)):
+            if change.value is None:
+                self._add_delete(change)
+            else:
+                self._add_put(change)
+        self._ordered = sorted(self._changes.values(), key=_REVISION)
+        self._by_key: defaultdict[str, list[Change]] = defaultdict(list)
+        for change in self._ordered:
+            self._by_key[change.key].append(change)
+        self._selected: dict[Selection, list[Change]] = {}
+
+    def keys(self, selection: Selection) -> list[str]:
+        return [key for key in self._by_key if selection.has(key)]
+
+    def last_change(self, key: str, revision: int) -> Change | None:
+        """Return the key's last change up to this revision."""
+        changes = self._by_key.get(key, [])
+        place = bisect_right(changes, revision, key=_REVISION)
+        return changes[place - 1] if place else None
+
+    def changes(self, selection: Selection, after: int, until: int) -> Iterator[Change]:
+        """Yield the selected keys' changes with `after < revision <= until`, in order."""
+        if selection not in self._selected:
+            self._selected[selection] = [one for one in self._ordered if selection.has(one.key)]
+        changes = self._selected[selection]
+        places = range(
+            bisect_right(changes, after, key=_REVISION), bisect_right(changes, until, key=_REVISION)
+        )
+        return (changes[place] for place in places)
+
+    def may_be_deleted(self, put: Change, revision: int, witness: Call) -> bool:
+        """Whether a delete of unknown outcome may have come after the put, up to this revision."""
+        taken = bisect_right(self._acknowledged, revision) - bisect_right(self._acknowledged, put.revision)
+        return taken < revision - put.revision and self._has_unknown_delete(put.key, witness)
+
+    def _has_unknown_delete(self, key: str, witness: Call) -> bool:
+        return self._first_unknown_delete.get(key, witness.last_index) < witness.last_index
+
+    def _place(self, write: Write, revision: int, witness: Call) -> None:
+        write.revision = revision
+        owner = self._owners.setdefault(revision, write)
+        if owner is not write:
+            text = f"{owner.call} and {write.call} both have revision {revision}"
+            self.anomalies.append(Anomaly("shared revision", text, (owner.call, write.call, witness)))
+            return
+        for key, value in write.values.items():
+            if value is not None or key in write.changed:
+                self._changes[revision, key] = Change(revision, key, value, witness)
+
+    def _add_put(self, change: Change) -> None:
+        witness, write = change.witness, self._puts.get((change.key, change.value))
+        if write is None or write.call.begun.index > witness.last_index:
+            self._reject(change)
+        elif write.revision is None:
+            self._place(write, change.revision, witness)
+        elif write.revision != change.revision:
+            first = self._changes.get((write.revision, change.key), change).witness
+            text = f"{write.call} has revision {write.revision}, but {witness} shows {change}"
+            self.anomalies.append(Anomaly("inconsistent revision", text, (write.call, first, witness)))
+
+    def _add_delete(self, change: Change) -> None:
+        owner = self._owners.get(change.revision)
+        if owner is None:
+            is_possible = self._has_unknown_delete(change.key, change.witness)
+        else:
+            is_asked = change.key in owner.values and owner.values[change.key] is None
+            is_possible = is_asked and (owner.call.ended is None or change.key in owner.changed)
+        if is_possible:
+            self._changes.setdefault((change.revision, change.key), change)
+        else:
+            self._reject(change)
+
+    def _reject(self, change: Change) -> None:
+        text = f"{change.witness} shows {change}, which no write can have made"
+        self.anomalies.append(Anomaly("unexpected change", text, (change.witness,)))

@@ -1,0 +1,231 @@
+"""A store whose writes are numbered by revisions, and the event streams of its watches.
+
+Operations
+    write   {key: value, or None to delete} -> {"revision": R, "changed": [key, ...]}; values are unique
+    read    of a prefix (the operation's key), at a revision or None
+            -> {"revision": the store's, "items": {key: [value, revision of its put]}}
+    watch   of a key, {"prefix": bool, "start": revision or None} -> the store's revision; it replaces the
+            process's previous watch
+    poll    -> the watch's next notifications, each {"events": [[revision, key, value or None], ...]},
+            {"progress": revision} or, if compaction ended the watch, {"oldest": revision}
+Verifies
+    that each write has one revision of its own, that revisions never decrease in real time, and that a read
+    returns the state at its revision. A watch delivers the changes of its keys from its start on: in order,
+    once each, without a gap, and each revision in one notification. A progress notification follows all
+    events up to its revision. Compaction ends a watch only if it discarded a revision that the watch needs.
+    Keys must be empty at first.
+Does not verify
+    that events arrive in time, or at all after a watch's last notification; that revisions are dense; that a
+    refused read was of a compacted revision.
+Crashed operations
+    A crashed write may have happened. Its changes count once a read or an event shows them.
+Algorithm and source
+    Responses and events name their revisions, so there is no order to search for. The properties are those of
+    etcd's API guarantees, https://etcd.io/docs/v3.6/learning/api_guarantees/.
+Complexity
+    O(n log n) for n events and operations, if the number of keys and of watched ranges is fixed.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass
+from itertools import accumulate
+
+from splitbrain.checkers._common import describe
+from splitbrain.checkers.versions._revision_log import Anomaly, Call, Calls, Change, Log, Read, Watch
+from splitbrain.harness.history import History
+from splitbrain.harness.verdict import Evidence, Validity, Verdict
+
+_STALE_READ = "stale read"
+
+
+@dataclass(frozen=True, slots=True)
+class Revisions:
+    """The checker. Its evidence is the first anomaly of each kind."""
+
+    fresh: bool = True
+    """Whether a read must be as new as all that preceded it. If not, a stale read is `allowed`."""
+
+    @property
+    def name(self) -> str:
+        return "revisions"
+
+    def check(self, history: History) -> Verdict:
+        try:
+            calls = Calls(history)
+        except ValueError as error:
+            return Verdict(checker=self.name, valid="unknown", summary=f"{error}.")
+        anomalies = sorted(_find_anomalies(calls), key=lambda one: max(call.last_index for call in one.calls))
+        violations = [one for one in anomalies if self.fresh or one.kind != _STALE_READ]
+        first: dict[str, Anomaly] = {}
+        for anomaly in violations or anomalies:
+            first.setdefault(anomaly.kind, anomaly)
+        evidence = [_evidence(anomaly) for anomaly in first.values()]
+        figures = _count(calls)
+        valid: Validity
+        if violations:
+            valid, summary = "invalid", evidence[0].summary
+        elif not figures["events"]:
+            valid, summary = "unknown", "There is nothing to check: no watch delivered an event."
+        else:
+            valid = "allowed" if anomalies else "valid"
+            summary = (
+                f"{figures['events']} events on {figures['watches']} watches, and {figures['reads']} reads, "
+                f"agree with the revisions of {figures['writes']} writes."
+            )
+            if anomalies:
+                summary += f" {len(anomalies)} of the reads were stale, which is allowed."
+        details = figures | Counter(describe.slug(one.kind) for one in anomalies)
+        return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
+
+
+def _evidence(anomaly: Anomaly) -> Evidence:
+    return Evidence(
+        kind=describe.slug(anomaly.kind),
+        summary=f"{anomaly.kind.capitalize()}: {anomaly.text}.",
+        operations=sorted({event.index for call in anomaly.calls for event in call if event is not None}),
+        details={"kind": anomaly.kind},
+    )
+
+
+def _count(calls: Calls) -> dict[str, int]:
+    notifications = [one for watch in calls.watches for one in watch.notifications]
+    return {
+        "writes": sum(write.revision is not None for write in calls.writes),
+        "reads": len(calls.reads),
+        "reads of past revisions": sum(read.at < read.revision for read in calls.reads),
+        "watches": len(calls.watches),
+        "events": sum(len(one.events) for one in notifications),
+        "progress notifications": sum(one.progress is not None for one in notifications),
+        "watches ended by compaction": sum(one.oldest is not None for one in notifications),
+    }
+
+
+def _find_anomalies(calls: Calls) -> Iterator[Anomaly]:
+    log = Log(calls)
+    yield from log.anomalies
+    yield from _check_real_time(calls)
+    for write in calls.writes:
+        if write.call.ended is not None and write.revision is not None:
+            for key in (key for key in write.values if key not in write.changed):
+                yield from _check_absence(log, key, write.revision, write.call)
+    for read in calls.reads:
+        yield from _check_read(log, read)
+    for watch in calls.watches:
+        for check in (_check_order, _check_gaps, _check_bookmarks):
+            yield from check(log, watch)
+
+
+def _check_real_time(calls: Calls) -> Iterator[Anomaly]:
+    """Compare each write and read with the highest revision that a client had seen before it began."""
+    writes = [(one.revision, one) for one in calls.writes if one.revision is not None]
+    seen = [
+        *((revision, write.call) for revision, write in writes if write.call.ended is not None),
+        *((read.revision, read.call) for read in calls.reads),
+        *((event.revision, event.witness) for event in calls.events()),
+    ]
+    seen.sort(key=lambda one: one[1].last_index)
+    ends = [call.last_index for _, call in seen]
+    highest = list(accumulate(seen, lambda best, one: one if one[0] > best[0] else best))
+    claims = [
+        *(("decreasing revision", write.call, revision, bool(write.changed)) for revision, write in writes),
+        *((_STALE_READ, read.call, read.revision, False) for read in calls.reads),
+    ]
+    for kind, call, revision, has_changed in claims:
+        if place := bisect_left(ends, call.begun.index):
+            floor, witness = highest[place - 1]
+            needs_new_revision = has_changed or call.ended is None
+            if revision < floor + needs_new_revision:
+                text = (
+                    f"{call} got revision {revision}, but {witness} had got revision {floor} before it began"
+                )
+                yield Anomaly(kind, text, (witness, call))
+
+
+def _check_read(log: Log, read: Read) -> Iterator[Anomaly]:
+    for key, item in read.items.items():
+        last = log.last_change(key, read.at)
+        text = f"{read.call} of {read.selection} at revision {read.at} shows {item}"
+        if item.revision > read.at or not read.selection.has(key):
+            yield Anomaly("wrong state", text, (read.call,))
+        elif last is not None and last.revision > item.revision:
+            yield Anomaly(
+                "wrong state", f"{text}, but {last.witness} shows {last}", (last.witness, read.call)
+            )
+    for key in log.keys(read.selection):
+        if key not in read.items:
+            yield from _check_absence(log, key, read.at, read.call)
+
+
+def _check_absence(log: Log, key: str, revision: int, call: Call) -> Iterator[Anomaly]:
+    last = log.last_change(key, revision)
+    if last is not None and last.value is not None and not log.may_be_deleted(last, revision, call):
+        text = f"{call} found no {key} at revision {revision}, but {last.witness} shows {last}"
+        yield Anomaly("wrong state", f"{text}, and no delete came between", (last.witness, call))
+
+
+def _check_order(log: Log, watch: Watch) -> Iterator[Anomaly]:
+    """Find the first event that should not have come where it came."""
+    delivered: dict[tuple[int, str], Change] = {}
+    previous: Change | None = None
+    for notification in watch.notifications:
+        for place, event in enumerate(notification.events):
+            other = previous or event
+            if not watch.selection.has(event.key) or event.revision < (watch.start or 0):
+                kind, how, other = "unrequested event", "", event
+            elif (event.revision, event.key) in delivered:
+                kind, how, other = "duplicate event", " twice", delivered[event.revision, event.key]
+            elif event.revision < other.revision:
+                kind, how = "reordered event", f" after {other}"
+            elif previous is not None and event.revision == other.revision and place == 0:
+                kind, how = "split revision", f" in another notification than {other}"
+            else:
+                delivered[event.revision, event.key] = previous = event
+                continue
+            yield Anomaly(kind, f"{watch} delivered {event}{how}", (watch.call, other.witness, event.witness))
+            return
+
+
+def _revision_before(watch: Watch) -> int:
+    """Return the revision after which the watch owes every event."""
+    if watch.start is not None:
+        return watch.start - 1
+    # A watch from the present may begin a little before the revision that its creation reports.
+    first = next((one.events[0].revision for one in watch.notifications if one.events), watch.revision + 1)
+    return min(watch.revision, first - 1)
+
+
+def _check_gaps(log: Log, watch: Watch) -> Iterator[Anomaly]:
+    """Find the first change that the watch passed over."""
+    events = [event for one in watch.notifications for event in one.events]
+    delivered = {(event.revision, event.key) for event in events}
+    last = max((event.revision for event in events), default=0)
+    for change in log.changes(watch.selection, _revision_before(watch), last):
+        if (change.revision, change.key) not in delivered:
+            passing = next(event for event in events if event.revision >= change.revision)
+            kind = "partial revision" if passing.revision == change.revision else "missed event"
+            text = f"{watch} delivered {passing}, but not {change}, which is known from {change.witness}"
+            yield Anomaly(kind, text, (watch.call, change.witness, passing.witness))
+            return
+
+
+def _check_bookmarks(log: Log, watch: Watch) -> Iterator[Anomaly]:
+    """Find the first progress notification or cancellation that misstates where the watch stands."""
+    position, is_exact = _revision_before(watch), watch.start is not None
+    for call, events, progress, oldest in watch.notifications:
+        if events:
+            position, is_exact = max(position, *(event.revision for event in events)), True
+        if progress is not None and (owed := next(log.changes(watch.selection, position, progress), None)):
+            text = f"{watch} reported progress to revision {progress} without having delivered {owed}"
+            yield Anomaly("early progress", text, (watch.call, owed.witness, call))
+            return
+        if oldest is not None and is_exact and oldest <= position + 1:
+            text = (
+                f"{watch} was ended by compaction when it needed revision {position + 1}, "
+                f"although the store keeps all from revision {oldest} on"
+            )
+            yield Anomaly("needless cancellation", text, (watch.call, call))
+            return

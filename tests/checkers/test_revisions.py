@@ -1,0 +1,250 @@
+"""Revisions and watches: each anomaly has a history that shows it, and a correct store raises no alarm."""
+
+from __future__ import annotations
+
+from random import Random
+
+import pytest
+
+from splitbrain.checkers.catalogue import checker_named
+from splitbrain.checkers.versions.revisions import Revisions
+from splitbrain.harness.history import History, Op
+
+WATCHER = 1000
+
+
+def write(revision, changed=None, outcome="ok", **values):
+    result = {"revision": revision, "changed": list(values) if changed is None else changed}
+    return "write", None, values, outcome, result if outcome == "ok" else values
+
+
+def crashed(**values):
+    return write(None, outcome="info", **values)
+
+
+def read(revision, at=None, prefix="", **items):
+    return "read", prefix, at, "ok", {"revision": revision, "items": items}
+
+
+def watch(start, key="", revision=1):
+    return "watch", key, {"prefix": not key, "start": start}, "ok", revision
+
+
+def poll(*notifications):
+    """A notification is a dict, or a list of events."""
+    result = [one if isinstance(one, dict) else {"events": one} for one in notifications]
+    return "poll", "", None, "ok", result
+
+
+def check(operations, fresh=True):
+    """Check operations that run one after another."""
+    ops = []
+    for number, (f, key, argument, outcome, result) in enumerate(operations):
+        process = WATCHER if f in ("watch", "poll") else number
+        ops.append(Op(len(ops), len(ops) * 10**9, "invoke", process, f, key, argument))
+        ops.append(Op(len(ops), len(ops) * 10**9, outcome, process, f, key, result))
+    return Revisions(fresh).check(History(ops))
+
+
+A, B, C = (2, "a", 1), (3, "b", 2), (4, "a", None)
+WRITES = [write(2, a=1), write(3, b=2), write(4, a=None)]
+
+ANOMALIES = [
+    ("missed-event", [*WRITES, watch(2), poll([A], [C])]),
+    ("missed-event", [*WRITES, watch(2), poll([A]), watch(3), poll([C])]),
+    ("missed-event", [*WRITES, write(5, b=3), watch(4), poll([(5, "b", 3)])]),
+    ("missed-event", [watch(None), *WRITES, poll([B])]),
+    ("missed-event", [*WRITES, watch(None, revision=4), poll([A], [C])]),
+    ("missed-event", [crashed(a=1), write(3, b=2), read(3, at=2, a=(1, 2)), watch(2), poll([B])]),
+    ("duplicate-event", [*WRITES, watch(2), poll([A, B]), poll([B, C])]),
+    ("reordered-event", [*WRITES, watch(2), poll([A], [C], [B])]),
+    ("unrequested-event", [*WRITES, watch(3), poll([A, B])]),
+    ("unrequested-event", [*WRITES, watch(2, "a"), poll([A, B])]),
+    ("split-revision", [write(2, a=1, b=1), watch(2), poll([A], [(2, "b", 1)])]),
+    ("partial-revision", [write(2, a=1, b=1), watch(2), poll([A])]),
+    ("partial-revision", [crashed(a=1, b=1), watch(2), poll([A])]),
+    ("early-progress", [*WRITES, watch(2), poll([A], {"progress": 3}, [B])]),
+    ("early-progress", [*WRITES, watch(2), poll({"progress": 2})]),
+    ("needless-cancellation", [*WRITES, watch(3), poll({"oldest": 3})]),
+    ("unexpected-change", [write(2, outcome="fail", a=1), watch(2), poll([A])]),
+    ("unexpected-change", [watch(2), poll([A]), crashed(a=1)]),
+    ("unexpected-change", [watch(2), poll([C]), crashed(a=None)]),
+    ("unexpected-change", [write(4, b=1), crashed(a=None), watch(4, "a"), poll([C])]),
+    ("unexpected-change", [read(2, a=(1, 2))]),
+    ("inconsistent-revision", [write(2, a=1), watch(3), poll([(3, "a", 1)])]),
+    ("inconsistent-revision", [crashed(a=1), watch(2), poll([A], [(3, "a", 1)])]),
+    ("shared-revision", [crashed(b=2), write(2, a=1), watch(2, "b"), poll([(2, "b", 2)])]),
+    ("decreasing-revision", [write(3, a=1), write(2, b=2)]),
+    ("decreasing-revision", [read(3, prefix="b"), write(3, a=1)]),
+    ("decreasing-revision", [write(3, a=1), write(2, [], b=None)]),
+    ("decreasing-revision", [write(3, b=2), crashed(a=1), watch(2), poll([A])]),
+    ("stale-read", [*WRITES, read(2, a=(1, 2))]),
+    ("stale-read", [crashed(a=1), watch(2), poll([A]), read(1)]),
+    ("wrong-state", [*WRITES, read(4, at=2, a=(1, 2), b=(2, 3))]),
+    ("wrong-state", [*WRITES, read(4, at=3, b=(2, 3))]),
+    ("wrong-state", [*WRITES, read(4, a=(1, 2), b=(2, 3))]),
+    ("wrong-state", [*WRITES, read(4, prefix="a", b=(2, 3))]),
+    ("wrong-state", [write(2, a=1), write(2, [], a=None)]),
+    ("wrong-state", [write(2, a=1), crashed(a=None), write(3, b=2), read(3, b=(2, 3))]),
+    ("wrong-state", [write(2, a=1), read(3), crashed(a=None)]),
+]
+
+
+@pytest.mark.parametrize(("kind", "operations"), ANOMALIES)
+def test_an_anomaly_is_found_and_named(kind, operations):
+    verdict = check(operations)
+    assert (verdict.valid, [one.kind for one in verdict.evidence]) == ("invalid", [kind])
+
+
+def test_two_acknowledged_writes_cannot_share_a_revision():
+    assert "shared-revision" in [one.kind for one in check([write(2, a=1), write(2, b=2)]).evidence]
+
+
+def test_the_evidence_names_the_watch_and_the_change_that_it_missed():
+    (evidence,) = check([*WRITES, watch(2), poll([A], [C])]).evidence
+    assert evidence.summary == (
+        "Missed event: the watch of process 1000 at 6.000 s (* from revision 2) delivered the delete of a at "
+        "revision 4, but not the put of 2 to b at revision 3, which is known from the write of process 1 at "
+        "2.000 s."
+    )
+    assert evidence.operations == [2, 3, 6, 7, 8, 9]
+
+
+@pytest.mark.parametrize(
+    "operations",
+    [
+        [*WRITES, watch(2), poll([A])],
+        [*WRITES, watch(2, "a"), poll([A], {"progress": 3}, [C])],
+        [*WRITES, watch(2), poll([A], {"oldest": 4})],
+        [*WRITES, watch(9), poll({"progress": 4}), watch(None, revision=4), poll([C])],
+        [write(2, a=1), crashed(a=None), crashed(b=2), read(3), watch(2), poll([A])],
+        [crashed(b=2), write(2, a=1), watch(2), poll([A], {"progress": 2}), poll([B])],
+    ],
+)
+def test_what_a_store_may_do_is_valid(operations):
+    assert check(operations).valid == "valid"
+
+
+def test_only_a_read_may_be_stale_where_reads_are_not_fresh():
+    stale = [*WRITES, watch(2), poll([A]), read(2, a=(1, 2))]
+    assert check(stale, fresh=False).valid == "allowed"
+    verdict = check([*stale, write(1, [], c=None)], fresh=False)
+    assert (verdict.valid, [one.kind for one in verdict.evidence]) == ("invalid", ["decreasing-revision"])
+    assert (checker_named("revisions"), checker_named("revisions:stale")) == (Revisions(), Revisions(False))
+
+
+@pytest.mark.parametrize(
+    ("operations", "reason"),
+    [
+        (WRITES, "no watch delivered an event"),
+        ([("write", "a", 1, "ok", 1)], "history:1: this write cannot be checked"),
+        ([write(2, a=1), write(3, a=1)], "history:3: this write cannot be checked: 1 was put to a before"),
+        ([poll([A])], "its process has no watch"),
+    ],
+)
+def test_a_history_that_proves_nothing_is_unknown(operations, reason):
+    verdict = check(operations)
+    assert verdict.valid == "unknown" and reason in verdict.summary
+
+
+class Model:
+    """A correct store with concurrent clients. A crashed write takes effect before, later or never."""
+
+    KEYS = ("a1", "a2", "b1")
+
+    def __init__(self, seed, stale):
+        self.random, self.stale = Random(seed), stale
+        self.states = [{}, {}]
+        self.log = [[], []]
+        self.oldest = 1
+        self.watches = {}
+        self.ops = []
+
+    def run(self):
+        random, processes, busy, delayed = self.random, list(range(5)), {}, []
+        for _ in range(400):
+            if delayed and random.random() < 0.05:
+                self.write(delayed.pop(random.randrange(len(delayed))))
+            if random.random() < 0.02:
+                self.oldest = random.randrange(self.oldest, len(self.log))
+            thread = random.randrange(len(processes))
+            process = processes[thread]
+            if process not in busy:
+                busy[process] = self.record("invoke", process, *self.draw(process)), None
+                continue
+            op, result = busy.pop(process)
+            if random.random() < 0.1:
+                self.record("info", process, op.f, op.key, op.value)
+                processes[thread] += len(processes)
+                if op.f == "write" and result is None and random.random() < 0.7:
+                    delayed.append(op)
+            elif result is not None:
+                self.record("ok", process, op.f, op.key, result)
+            elif random.random() < 0.05:
+                self.record("fail", process, op.f, op.key, op.value)
+            else:
+                busy[process] = op, getattr(self, op.f)(op)
+        return History(self.ops)
+
+    def record(self, kind, process, f, key, value):
+        self.ops.append(Op(len(self.ops), len(self.ops), kind, process, f, key, value))
+        return self.ops[-1]
+
+    def draw(self, process):
+        random = self.random
+        f = random.choice(("write", "write", "read", "poll", "poll", "watch"))
+        if f == "write":
+            keys = random.sample(self.KEYS, random.randint(1, 3))
+            return f, None, {key: random.choice((None, len(self.ops))) for key in keys}
+        if f == "read":
+            return f, random.choice(("", "a")), random.choice((None, random.randrange(1, len(self.log))))
+        if f == "poll" and process in self.watches:
+            return f, None, None
+        key, start = (
+            random.choice(("", "a", "a1")),
+            random.choice((None, random.randint(1, len(self.log) + 3))),
+        )
+        return "watch", key, {"prefix": key != "a1", "start": start}
+
+    def write(self, op):
+        state = self.states[-1]
+        changes = {key: value for key, value in op.value.items() if value is not None or key in state}
+        if changes:
+            if self.random.random() < 0.1:  # a revision of another client's keys
+                self.states.append(state)
+                self.log.append([])
+            revision = len(self.log)
+            self.log.append([(revision, key, value) for key, value in changes.items()])
+            state = state | {key: (value, revision) for key, value in changes.items()}
+            self.states.append({key: item for key, item in state.items() if item[0] is not None})
+        return {"revision": len(self.log) - 1, "changed": list(changes)}
+
+    def read(self, op):
+        revision = self.random.randrange(op.value or 1, len(self.log)) if self.stale else len(self.log) - 1
+        state = self.states[op.value or revision]
+        return {"revision": revision, "items": {k: item for k, item in state.items() if k.startswith(op.key)}}
+
+    def watch(self, op):
+        revision = self.random.randrange(1, len(self.log))  # the node may lag
+        self.watches[op.process] = op.key, op.value["start"] or max(1, revision + self.random.randint(-1, 1))
+        return revision
+
+    def poll(self, op):
+        prefix, position = self.watches.pop(op.process)
+        if position < self.oldest:
+            return [{"oldest": self.oldest}]
+        end = self.random.randint(min(position, len(self.log)), len(self.log))
+        self.watches[op.process] = prefix, max(position, end)
+        events = [event for batch in self.log[position:end] for event in batch if event[1].startswith(prefix)]
+        return [*([{"events": events}] if events else []), {"progress": end - 1}]
+
+
+@pytest.mark.parametrize("stale", [False, True])
+@pytest.mark.parametrize("seeds", [range(100), pytest.param(range(100, 5000), marks=pytest.mark.nightly)])
+def test_a_correct_store_with_crashes_raises_no_alarm(seeds, stale):
+    checked = 0
+    for seed in seeds:
+        verdict = Revisions(fresh=not stale).check(Model(seed, stale).run())
+        assert verdict.valid != "invalid", (seed, verdict.summary)
+        checked += verdict.valid != "unknown"
+    assert checked > 0.9 * len(seeds)

@@ -1,0 +1,239 @@
+"""Event streams with revisions: half of the clients write, read and compact, and the other half watch.
+
+A write puts or deletes one key, or several at once. A watch covers a key or a prefix. It starts at the
+present, in the past, in the future, at the edge of the compacted history, or where the thread's last watch
+ended. Some watchers are slow, and some ask for progress notifications.
+
+`checkers.versions.revisions` describes the operations.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from random import Random
+from typing import Any, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from splitbrain.checkers.versions.revisions import Revisions as RevisionsChecker
+from splitbrain.harness import generator as gen
+from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
+from splitbrain.harness.history import Op
+from splitbrain.harness.systems.clients import NOT_SENT, Refused, Revisioned
+from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
+from splitbrain.harness.worlds import Adopted, Cluster, SetupError
+from splitbrain.workloads._checkers import common_checkers
+from splitbrain.workloads._freshness import has_fresh_reads
+from splitbrain.workloads._settled import once_settled
+
+ROOT = "rev/"
+PREFIXES = (ROOT, f"{ROOT}a/", f"{ROOT}b/")
+KEYS = tuple(f"{prefix}{number}" for prefix in PREFIXES[1:] for number in range(4))
+
+SHARES = {"write": 0.75, "read": 0.1, "read past": 0.13, "compact": 0.02}
+DELETE_SHARE = 0.35
+KEYS_PER_WRITE = {1: 0.7, 2: 0.2, 4: 0.1}
+STARTS = {"resume": 0.3, "present": 0.15, "past": 0.2, "edge": 0.2, "future": 0.15}
+FUTURE_MAX = 50
+"""Revisions by which a watch starts ahead of the store, at most."""
+POLLS_PER_WATCH = {3: 0.6, 15: 0.35, 150: 0.05}
+SLOW_SHARE = 0.1
+PAUSE_SECONDS_MAX = 0.3
+"""How long a slow watcher stops reading before a poll."""
+PROGRESS_SHARES = (0.0, 0.1, 0.5)
+"""Each watch asks for progress before one of these shares of its polls."""
+WAIT_SECONDS = 0.05
+"""How long a poll waits for a notification."""
+NOTHING_ARRIVED = "no notification arrived"
+"""The error of an empty poll. It is not `ok`, because that would count as proof that the node serves."""
+
+_T = TypeVar("_T")
+
+
+class Revisions(Workload):
+    """Watches deliver every change once and in order, and reads return the state at their revision."""
+
+    name = "revisions"
+    rate = 300.0
+    models = SINGLE_KEYS
+
+    def generator(self, test: Test) -> Source:
+        return Operations((Watcher(),) * test.concurrency)
+
+    def final_generator(self, test: Test) -> Source:
+        return once_settled(test, gen.until_ok(gen.repeat(self.probe())))
+
+    def probe(self) -> Operation:
+        return Operation("read", key=ROOT)
+
+    def waits(self, operation: Operation) -> float:
+        return float(operation.value["pause"]) + WAIT_SECONDS if operation.f == "poll" else 0.0
+
+    async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
+        if isinstance(cluster, Adopted):
+            raise SetupError(
+                "the workload revisions compacts the whole store, which would discard the history of your "
+                "own keys: run it on nodes that splitbrain starts"
+            )
+        methods = "change", "read_at", "compact", "subscribe", "request_progress", "notifications"
+        return RevisionsClient(await test.kv(cluster, node, *methods))
+
+    def checkers(self, test: Test) -> Sequence[Checker]:
+        return RevisionsChecker(fresh=has_fresh_reads(test)), *common_checkers(test)
+
+
+class RevisionsClient:
+    """Implements `harness.test.Client`."""
+
+    def __init__(self, client: Any) -> None:
+        self._client: Revisioned = client
+        self._is_watching = False
+        self.close = client.close
+
+    async def invoke(self, operation: Operation) -> Any:
+        key, value = str(operation.key), operation.value
+        match operation.f:
+            case "write":
+                revision, changed = await self._client.change(value)
+                return {"revision": revision, "changed": list(changed)}
+            case "read":
+                revision, items = await self._client.read_at(key, value)
+                return {"revision": revision, "items": {name: list(item) for name, item in items.items()}}
+            case "compact":
+                await self._client.compact(value)
+                return value
+            case "watch":
+                self._is_watching = False
+                revision = await self._client.subscribe(key, value["prefix"], value["start"])
+                self._is_watching = True
+                return revision
+            case "poll":
+                return await self._poll(value["pause"], asks_progress=value["progress"])
+        raise ValueError(f"no such operation on a store with revisions: {operation.f}")
+
+    async def _poll(self, pause: float, *, asks_progress: bool) -> list[Mapping[str, Any]]:
+        if not self._is_watching:
+            raise Refused(f"{NOT_SENT}: this client has no watch")
+        # An error may lose notifications, and the next poll would then look like a gap.
+        self._is_watching = False
+        if asks_progress:
+            await self._client.request_progress()
+        await asyncio.sleep(pause)
+        notifications = list(await self._client.notifications(WAIT_SECONDS))
+        self._is_watching = not any("oldest" in one for one in notifications)
+        if not notifications:
+            raise Refused(NOTHING_ARRIVED)
+        return notifications
+
+
+class Watcher(msgspec.Struct, frozen=True):
+    """A thread's current or last watch."""
+
+    key: str = ROOT
+    is_prefix: bool = True
+    position: int | None = None
+    """The revision from which to resume."""
+    polls_left: int = 0
+    is_slow: bool = False
+    progress_share: float = 0.0
+
+
+class Operations(msgspec.Struct, frozen=True):
+    """Watches by the upper half of the threads, all else by the lower half. Never ends."""
+
+    watchers: tuple[Watcher, ...]
+    """By thread."""
+    writes: int = 0
+    latest: int = 1
+    """The revision of the write that was acknowledged last."""
+    oldest: int = 1
+    """The revision of the compaction that was acknowledged last."""
+
+    def op(self, context: Context) -> Step:
+        process = context.some_free_process()
+        if not isinstance(process, int):
+            return PENDING
+        thread = process % context.concurrency
+        if 2 * thread < context.concurrency:
+            operation, following = self._use_store(context.random), replace(self, writes=self.writes + 1)
+        else:
+            operation, watcher = self._use_watch(context.random, self.watchers[thread])
+            following = self._with(thread, watcher)
+        return Operation(operation.f, operation.value, operation.key, process, context.time), following
+
+    def update(self, context: Context, event: Op) -> Generator:
+        if event.type == "invoke" or not isinstance(event.process, int):
+            return self
+        if event.type == "ok" and event.f == "write":
+            return replace(self, latest=event.value["revision"])
+        if event.type == "ok" and event.f == "compact":
+            return replace(self, oldest=event.value)
+        thread = event.process % context.concurrency
+        is_late = event.type != "info" and not context.is_free(event.process)
+        if event.f not in ("watch", "poll") or is_late or thread >= len(self.watchers):
+            return self
+        return self._with(thread, _advance(self.watchers[thread], event))
+
+    def _with(self, thread: int, watcher: Watcher) -> Operations:
+        return replace(self, watchers=(*self.watchers[:thread], watcher, *self.watchers[thread + 1 :]))
+
+    def _use_store(self, random: Random) -> Operation:
+        match _draw(random, SHARES):
+            case "write":
+                keys = random.sample(KEYS, _draw(random, KEYS_PER_WRITE))
+                values = {key: None if random.random() < DELETE_SHARE else self.writes for key in keys}
+                return Operation("write", values)
+            case "read":
+                return Operation("read", None, random.choice(PREFIXES))
+            case "read past":
+                revision = self._draw_edge(random) if random.random() < 0.2 else self._draw_past(random)
+                return Operation("read", revision, random.choice(PREFIXES))
+            case _:
+                return Operation("compact", random.choice((self.latest, self._draw_past(random))))
+
+    def _use_watch(self, random: Random, watcher: Watcher) -> tuple[Operation, Watcher]:
+        if watcher.polls_left:
+            pause = round(random.uniform(0, PAUSE_SECONDS_MAX), 3) if watcher.is_slow else 0.0
+            asked = {"pause": pause, "progress": random.random() < watcher.progress_share}
+            return Operation("poll", asked, watcher.key), replace(watcher, polls_left=watcher.polls_left - 1)
+        is_prefix = random.random() < 0.75
+        key = random.choice(PREFIXES if is_prefix else KEYS)
+        start: int | None = None
+        match _draw(random, STARTS):
+            case "resume":
+                key, is_prefix, start = watcher.key, watcher.is_prefix, watcher.position
+            case "past":
+                start = self._draw_past(random)
+            case "edge":
+                start = self._draw_edge(random)
+            case "future":
+                start = self.latest + random.randint(1, FUTURE_MAX)
+        polls, is_slow = _draw(random, POLLS_PER_WATCH), random.random() < SLOW_SHARE
+        watcher = Watcher(key, is_prefix, start, polls, is_slow, random.choice(PROGRESS_SHARES))
+        return Operation("watch", {"prefix": is_prefix, "start": start}, key), watcher
+
+    def _draw_past(self, random: Random) -> int:
+        return random.randint(min(self.oldest, self.latest), self.latest)
+
+    def _draw_edge(self, random: Random) -> int:
+        return max(1, self.oldest + random.choice((-1, 0, 0, 1)))
+
+
+def _advance(watcher: Watcher, event: Op) -> Watcher:
+    """Apply the completion of a watch or a poll."""
+    if event.type != "ok":
+        return watcher if event.error == NOTHING_ARRIVED else replace(watcher, polls_left=0)
+    if event.f == "watch":
+        return replace(watcher, position=watcher.position or event.value + 1)
+    for notification in event.value:
+        if "oldest" in notification:
+            return replace(watcher, position=notification["oldest"], polls_left=0)
+        revisions = [one[0] for one in notification.get("events", ())] or [notification.get("progress", 0)]
+        watcher = replace(watcher, position=max(watcher.position or 0, max(revisions) + 1))
+    return watcher
+
+
+def _draw(random: Random, shares: Mapping[_T, float]) -> _T:
+    return random.choices(list(shares), list(shares.values()))[0]
