@@ -129,7 +129,7 @@ def _check_real_time(calls: Calls) -> Iterator[Anomaly]:
     ]
     seen.sort(key=lambda one: one[1].last_index)
     ends = [call.last_index for _, call in seen]
-    highest = list(accumulate(seen, lambda best, one: one if one[0] > best[0] else best))
+    highest = list(accumulate(seen, _higher))
     claims = [
         *(("decreasing revision", write.call, revision, bool(write.changed)) for revision, write in writes),
         *((_STALE_READ, read.call, read.revision, False) for read in calls.reads),
@@ -143,6 +143,10 @@ def _check_real_time(calls: Calls) -> Iterator[Anomaly]:
                     f"{call} got revision {revision}, but {witness} had got revision {floor} before it began"
                 )
                 yield Anomaly(kind, text, (witness, call))
+
+
+def _higher(one: tuple[int, Call], other: tuple[int, Call]) -> tuple[int, Call]:
+    return other if other[0] > one[0] else one
 
 
 def _check_read(log: Log, read: Read) -> Iterator[Anomaly]:
