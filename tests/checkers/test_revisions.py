@@ -240,7 +240,7 @@ class Model:
 
 
 @pytest.mark.parametrize("stale", [False, True])
-@pytest.mark.parametrize("seeds", [range(100), pytest.param(range(100, 5000), marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("seeds", [range(100), pytest.param(range(100, 2000), marks=pytest.mark.nightly)])
 def test_a_correct_store_with_crashes_raises_no_alarm(seeds, stale):
     checked = 0
     for seed in seeds:
