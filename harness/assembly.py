@@ -53,7 +53,7 @@ def test_of(record: TestRecord, *, told: bool = False) -> Test:
     timing = nemesis.Timing(
         record.time_limit, system.fault_seconds(options), chosen.long_fault_seconds(system, options)
     )
-    timing = replace(timing, interval=record.interval or 0.0)
+    timing = replace(timing, interval=record.interval or 0.0, duration=record.fault_duration or 0.0)
     if record.world == "sim":  # Where time costs nothing: as often as the seed draws.
         timing = schedule.varied(timing, Random(f"{record.seed}/timing"))
     test = Test(

@@ -81,6 +81,9 @@ def with_spare_faults(make: Callable[[Timing, Random], Package], timing: Timing,
     package = make(timing, Random(stream))
     seconds = 2.25 * max(SPARE_TURN_SECONDS, shortest_turn(timing.fault_seconds))  # a lead-in and two turns
     spare = Timing(seconds, timing.fault_seconds, targets=timing.targets, alone=timing.alone)
+    if timing.duration:
+        seconds = 2.25 * max(SPARE_TURN_SECONDS, shortest_turn(timing.duration))
+        spare = replace(spare, time_limit=seconds, interval=timing.interval, duration=timing.duration)
 
     def draw(attempt: int, begin_ns: int) -> Generator:
         return Postponed(gen.lift(make(spare, Random(f"{stream}/{attempt}")).generator), begin_ns)

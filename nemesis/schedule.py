@@ -10,6 +10,9 @@ and no target comes twice before all have come once.
 Where two faults at once leave no majority, kinds of faults take turns, if there is time for one turn of each:
 what cannot go on tests nothing. Operators' actions, and faults that spare every majority, come at any time.
 
+If the user gives the faults a duration, each lasts about that long and starts anywhere in its turn. Kinds do
+not take turns then, so they overlap by chance.
+
 Or reigns are short: leaders are hit one after the other, each soon after it was elected, before it could
 finish what its predecessor had begun.
 """
@@ -65,6 +68,8 @@ class Timing:
     `network` makes all links slow then, for the whole run."""
     interval: float = 0.0
     """Seconds of a turn, whether or not anything can happen in so short a time; 0: as all the rest says."""
+    duration: float = 0.0
+    """Mean seconds of a fault, which then starts anywhere in its turn; 0: as all the rest says."""
     targets: tuple[str, ...] = ()
     """If there are any, only these are hit."""
     alone: bool = False
@@ -117,7 +122,9 @@ def varied(timing: Timing, random: Random) -> Timing:
     """
     period = random.choice(PERIODS)
     short_reigns = not timing.long_fault_seconds and random.random() < SHORT_REIGNS and not timing.interval
-    return replace(timing, fault_seconds=0.0, period=period, short_reigns=short_reigns)
+    return replace(
+        timing, fault_seconds=0.0, period=period, short_reigns=short_reigns and not timing.duration
+    )
 
 
 def faults(
@@ -137,7 +144,10 @@ def faults(
     least_seconds = max(timing.fault_seconds, timing.long_fault_seconds)
     least_period = shortest_turn(least_seconds)
     seconds = timing.time_limit - lead_in
-    number, kinds = timing.turn if timing.turn[1] * least_period <= seconds else (0, 1)
+    takes_turns = timing.turn[1] * least_period <= seconds and not timing.duration
+    number, kinds = timing.turn if takes_turns else (0, 1)
+    if timing.duration:
+        least_period = shortest_turn(timing.duration)
     count = max(2, kinds, int(seconds / (timing.interval or max(timing.period / kinds, least_period))))
     if kinds > 1 and not timing.interval:
         count = max(count, min(2 * kinds, int(seconds / least_period)))
@@ -147,12 +157,15 @@ def faults(
     schedule: list[Operation] = []
     drawn = _draw(targets, len(turns), random, always)
     for own, (turn, target) in enumerate(zip(turns, drawn, strict=True)):
-        start = lead_in + (turn + random.uniform(0.0, _LATEST_START)) * period
-        least = timing.fault_seconds if (len(turns) - own) % 2 else least_seconds
-        if target == always:
-            least = max(least, always_seconds)
-        stop = start + max(random.uniform(0.4, 0.6) * brief, least)
-        stop = min(stop, lead_in + (turn + _LATEST_STOP) * period)
+        latest_stop = lead_in + (turn + _LATEST_STOP) * period
+        if timing.duration:
+            length = min(random.uniform(0.5, 1.5) * timing.duration, _LATEST_STOP * period)
+            start = random.uniform(lead_in + turn * period, latest_stop - length)
+        else:
+            start = lead_in + (turn + random.uniform(0.0, _LATEST_START)) * period
+            least = timing.fault_seconds if (len(turns) - own) % 2 else least_seconds
+            length = max(random.uniform(0.4, 0.6) * brief, least, always_seconds if target == always else 0.0)
+        stop = min(start + length, latest_stop)
         schedule.append(Operation(f"start-{name}", target, time=nanoseconds(start)))
         schedule.append(Operation(f"stop-{name}", time=nanoseconds(stop)))
     return schedule

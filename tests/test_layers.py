@@ -17,6 +17,7 @@ LAYERS = {
         plugin.py
         suite
         cli
+        hunt
         night
         execution
         simulation

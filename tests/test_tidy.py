@@ -48,6 +48,7 @@ MAY_IMPORT: dict[str, tuple[str, ...]] = {
     "harness/cli/__init__.py": OURS,
     "harness/plugin.py": OURS,
     "harness/night/plan.py": OURS,
+    "harness/hunt": ("harness", "nemesis", "workloads"),
     "harness/cli/simulation.py": OURS,
     "harness": ("harness",),
 }

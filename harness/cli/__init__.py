@@ -2,6 +2,7 @@
 
     splitbrain test [--nemesis=partition] [--system=...] [any option of pytest's]
     splitbrain night [--budget=TIME] [--resume] [--list] [PLAN] [any option of a run]
+    splitbrain hunt [--budget=TIME] [--trials=N] [--resume] [any option of a run]
     splitbrain check [--model=MODEL] [--initial=VALUE] [--failed-cas=dropped|observed] [--keyed]
                      [--field=FIELD=NAME] [--limit=NAME=VALUE] RUN|STORE|FILE|REPORT...
     splitbrain sweep --seeds=A:B [--workload=a,b] [--nemesis=swarm] [...]
@@ -72,7 +73,7 @@ class _Parser(argparse.ArgumentParser):
 
 def _parser() -> argparse.ArgumentParser:
     from splitbrain.harness import options as run_options
-    from splitbrain.harness.cli import check, clean, hosts, index, night, simulation, survey
+    from splitbrain.harness.cli import check, clean, hosts, hunt, index, night, simulation, survey
 
     parser = _Parser(
         prog="splitbrain",
@@ -90,6 +91,7 @@ def _parser() -> argparse.ArgumentParser:
     run_options.add_options(test.add_argument)
 
     night.add(commands)
+    hunt.add(commands)
 
     check.add_check(commands)
 

@@ -12,6 +12,7 @@ import shlex
 import signal
 import sys
 import zlib
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from types import FrameType
 from typing import TYPE_CHECKING, Any
@@ -23,6 +24,7 @@ from splitbrain.harness.options.numbers import count
 from splitbrain.harness.terminal import printable
 
 if TYPE_CHECKING:
+    from splitbrain.harness.night.process import Machines
     from splitbrain.harness.night.scheduler import Conductor
     from splitbrain.harness.store.night import EntryRecord, Keeper, NightRecord
 
@@ -44,10 +46,7 @@ def add(commands: Any) -> None:
         metavar="PLAN",
         help="a TOML file (default: every workload under every nemesis)",
     )
-    night.add_argument(
-        "--on", metavar="ADDRESS", help="run on the workers of a Dask cluster: tcp://scheduler:8786"
-    )
-    night.add_argument("--jobs", type=count, metavar="N", help="runs at a time (default: one per core)")
+    add_machines(night)
     night.add_argument("--resume", action="store_true", help="resume the last night, if it was interrupted")
     night.add_argument(
         "--list", action="store_true", help="list the planned runs in order, without running them"
@@ -56,10 +55,27 @@ def add(commands: Any) -> None:
     add_trust(night, _night, "with --resume: use any code, commands and hosts that the night's record names")
 
 
-def _night(options: argparse.Namespace) -> int:
+def add_machines(parser: argparse.ArgumentParser) -> None:
+    """Add the options that choose where entries run."""
+    parser.add_argument(
+        "--on", metavar="ADDRESS", help="run on the workers of a Dask cluster: tcp://scheduler:8786"
+    )
+    parser.add_argument("--jobs", type=count, metavar="N", help="runs at a time (default: one per core)")
+
+
+def machines_of(options: argparse.Namespace) -> Machines:
+    """Return the machines that `--on` and `--jobs` choose. Raises PlanError, NoCluster."""
     from splitbrain.harness.night.dask import Cluster
     from splitbrain.harness.night.plan import PlanError
-    from splitbrain.harness.night.process import Machines, ThisMachine
+    from splitbrain.harness.night.process import ThisMachine
+
+    if options.on is not None and options.jobs is not None:
+        raise PlanError("--jobs: a cluster does as many runs at a time as its workers have threads")
+    return ThisMachine(options.jobs) if options.on is None else Cluster(options.on)
+
+
+def _night(options: argparse.Namespace) -> int:
+    from splitbrain.harness.night.plan import PlanError
     from splitbrain.harness.night.scheduler import Conductor
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.store import StoreError
@@ -73,30 +89,28 @@ def _night(options: argparse.Namespace) -> int:
             for entry in planned(options, options.plan).entries:
                 _say(" ".join(filter(None, [_name(entry), _why(entry)])))
             return 0
-        if options.on is not None and options.jobs is not None:
-            raise PlanError("--jobs: a cluster does as many runs at a time as its workers have threads")
-        machines: Machines = ThisMachine(options.jobs) if options.on is None else Cluster(options.on)
+        machines = machines_of(options)
         if options.resume:
             keeper = _resumed(root, options)
         else:
             keeper = record.create(root, planned(options, options.plan))
         try:
             if options.resume and not options.trust:
-                _check_trust(keeper)
+                check_trust(keeper, keeper.record.entries)
             conductor = Conductor(keeper, root, machines)
         except BaseException:
             keeper.close()
             raise
     except (PlanError, StoreError, NoCluster, WrongOption, UnknownName, Untrusted) as error:
         return _complain(f"splitbrain night: {error}", USAGE_ERROR)
-    signal.signal(signal.SIGTERM, _terminated)
+    signal.signal(signal.SIGTERM, terminated)
     try:
         return _do(conductor, keeper, root)
     finally:
         keeper.close()
 
 
-def _terminated(number: int, frame: FrameType | None) -> None:
+def terminated(number: int, frame: FrameType | None) -> None:
     """A CI system ends the job: what there is by then is to be kept. (Some send the signal to a process and
     once more to its group; it must not pass for a second Ctrl-C.)"""
     signal.signal(signal.SIGTERM, signal.SIG_IGN)
@@ -134,10 +148,10 @@ def _resumed(root: Path, options: argparse.Namespace) -> Keeper:
         raise plan.PlanError(
             f"--resume: the night has a plan already, so leave out {options.plan or given[0]}"
         )
-    folders = record.nights(root)
-    if not folders:
+    folder = next((one for one in record.nights(root) if not record.is_hunt(one)), None)
+    if folder is None:
         raise plan.PlanError(f"--resume: there is no night in {root}")
-    keeper = record.Keeper(folders[0])
+    keeper = record.Keeper(folder)
     night = keeper.record
     if night.finished is not None:
         keeper.close()
@@ -148,8 +162,8 @@ def _resumed(root: Path, options: argparse.Namespace) -> Keeper:
     return keeper
 
 
-def _check_trust(keeper: Keeper) -> None:
-    """Check that the night may be resumed without `--trust`. Raises Untrusted, WrongOption, UnknownName."""
+def check_trust(keeper: Keeper, entries: Iterable[EntryRecord]) -> None:
+    """Check that the stored entries may run without `--trust`. Raises Untrusted, WrongOption, UnknownName."""
     import msgspec
 
     from splitbrain.harness import trust
@@ -158,7 +172,7 @@ def _check_trust(keeper: Keeper) -> None:
     from splitbrain.harness.store.spec import BaseSpec
 
     file = keeper.folder / "night.json"
-    for entry in keeper.record.entries:
+    for entry in entries:
         options = plan.options_of(entry, keeper.folder)
         for setting in value(options, "setting"):
             if "=" not in setting:
@@ -176,12 +190,17 @@ def _check_trust(keeper: Keeper) -> None:
         trust.check_nemesis(file, f"{entry.nemesis},{fields['nemesis']}")
 
 
-def _how_to_resume(keeper: Keeper, root: Path) -> str:
+def how_to_resume(command: str, root: Path, check: Callable[[], None]) -> str:
+    """Return the advice that names the resuming command. `check` raises Untrusted if it needs `--trust`."""
     from splitbrain.harness import trust
 
     store = [] if root == Path("store") else [f"--store={root}"]
-    flag = trust.flag_for(lambda: _check_trust(keeper))
-    return f"continue it with {shlex.join(['splitbrain', 'night', '--resume', *store, *flag])}"
+    flag = trust.flag_for(check)
+    return f"continue it with {shlex.join(['splitbrain', command, '--resume', *store, *flag])}"
+
+
+def _how_to_resume(keeper: Keeper, root: Path) -> str:
+    return how_to_resume("night", root, lambda: check_trust(keeper, keeper.record.entries))
 
 
 def _do(conductor: Conductor, keeper: Keeper, root: Path) -> int:

@@ -17,7 +17,7 @@ from splitbrain.harness.execution.inspection import keep
 from splitbrain.harness.execution.recheck import trust_flag
 from splitbrain.harness.execution.warmup import Ahead
 from splitbrain.harness.history import History
-from splitbrain.harness.run.checking import conclude
+from splitbrain.harness.run.checking import conclude, judge
 from splitbrain.harness.run.loop import run_in
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.progress import Phases, Progress, kernels_told
@@ -50,11 +50,13 @@ def execute(
     soon: Sequence[str] = (),
     stop_on_violation: bool = False,
     began: Callable[[Path], None] = lambda directory: None,
+    is_trial: bool = False,
 ) -> tuple[Path, Results]:
     """Do the run that the record describes, show its progress, and return its folder and what came out.
 
     `soon`: the workloads of the runs that may follow; what judges them is compiled meanwhile.
     `began`: called with the folder, before the first operation.
+    `is_trial`: a run that passes gets no report and no scenario, and the caller refreshes the index.
 
     Raises Missing; StoreError or Unwritable if there is no room for a single event; KeyboardInterrupt if
     Ctrl-C came before the first operation, or twice.
@@ -74,7 +76,12 @@ def execute(
         with closing(Ahead([record.workload, *soon])):
             problems, phases = _drive(record, test, world, directory, terminal, stop_on_violation)
         with kernels_told(record.name, terminal):
-            history = History.read(directory / "history.jsonl", keep=True)
+            history = History.read(directory / "history.jsonl", keep=not is_trial)
+            if is_trial:
+                results = judge(history, checkers_of(test), problems, test.nemesis.safety_only)
+                if results.outcome in store.KEPT:
+                    store.write_results(directory, results)
+                    return directory, results
             results = conclude(directory, history, checkers_of(test), problems, test.nemesis.safety_only)
         # Other worlds need more than a scenario has: hosts, an image.
         if record.world == "sim" or (record.world == "netns" and results.outcome in ("invalid", "allowed")):
@@ -82,7 +89,8 @@ def execute(
                 _spell_out(record, test, world, directory, history, phases, results)
             except OSError:
                 pass  # the store is full, which the results say already
-    index.refresh(directory.parents[1], terminal)
+    if not is_trial:
+        index.refresh(directory.parents[1], terminal)
     return directory, results
 
 

@@ -32,7 +32,8 @@ from numpy.typing import NDArray
 
 from splitbrain.harness.index.digests import Digest
 from splitbrain.harness.index.nights import Night
-from splitbrain.harness.store import KEPT, Outcome
+from splitbrain.harness.store import FAILED as FAILED
+from splitbrain.harness.store import KEPT
 
 IntArray: TypeAlias = NDArray[np.int64]
 
@@ -44,9 +45,6 @@ Status = Literal["new", "back", "goes on", "mended", "not seen", "not looked for
 """new: seen in this night for the first time · back: seen again after it had been mended · goes on: seen
 before, too · mended: since this night its silence is no chance · not seen: silent, perhaps by chance · not
 looked for: no run of this night could have shown it."""
-
-FAILED: frozenset[Outcome] = frozenset({"invalid", "crashed", "no liveness"})
-"""Outcomes that say something against the system; the others but `valid` say that nothing is known."""
 
 
 @dataclass(frozen=True, slots=True)

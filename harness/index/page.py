@@ -35,7 +35,10 @@ def page(view: View, *, within: bool, live: bool = False) -> str:
     root, up = view.store.root, "../../" if within else ""
 
     def report(run: Digest) -> str | None:
-        return f"{up}{run.run}/{REPORT}" if (root / run.run / REPORT).exists() else None
+        return report_in(run.run)
+
+    def report_in(run: str | None) -> str | None:
+        return f"{up}{run}/{REPORT}" if run is not None and (root / run / REPORT).exists() else None
 
     shown = [bug for bug in view.bugs if bug.status in words.OPEN]
     mended = [bug for bug in view.bugs if bug.status == "mended"]
@@ -61,6 +64,7 @@ def page(view: View, *, within: bool, live: bool = False) -> str:
         months=_months(view.store, up),
         latest=[_square(view.store, night, up) for night in reversed(view.store.nights[-_LATE:])],
         report=report,
+        report_in=report_in,
         runs_shown=_RUNS_SHOWN,
         words=words,
     )

@@ -31,6 +31,10 @@ def _lines(view: View) -> Iterator[str]:
     for bug in view.bugs:
         if bug.status == "mended" and bug.mended_in == night:
             yield f"\n**{plain(bug.symptom)}.** {plain(words.story(bug))}"
+    if view.hunt is not None:
+        yield ""
+        yield from (f"- **{plain(cause.name)}.** {cause.story}" for cause in view.hunt.failures)
+        yield from (f"- {heading}: {plain(text)}" for heading, text in view.hunt.coverage)
     for grid in view.grids:
         yield from _grid(grid)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from splitbrain.harness import store
-from splitbrain.harness.index import figures, grid, nights
+from splitbrain.harness.index import figures, grid, hunt, nights
 from splitbrain.harness.index.bugs import Bug, bugs
 from splitbrain.harness.index.digests import Digest
 from splitbrain.harness.index.figures import Key, Line
@@ -39,6 +39,8 @@ class View:
     lines: Mapping[Key, Sequence[Line]]
     unjudged: Sequence[Unjudged]
     """The newest first."""
+    hunt: hunt.Summary | None = None
+    """The result, if the night is a hunt."""
 
     @property
     def runs(self) -> Sequence[Digest]:
@@ -55,15 +57,20 @@ def view(seen: Store, name: str | None = None) -> View:
     begins = shown[-1].name if shown else ""
     ends = seen.nights[len(shown)].name if len(shown) < len(seen.nights) else "~"
     planned = nights.read_record(seen.root, shown[-1]) if shown else None
+    is_hunt = planned is not None and planned.hunt is not None
+    # Each trial has options of its own, so grids and figures have nothing to compare it with.
+    late = [] if is_hunt else shown[-max(figures.SHOWN, grid.LOOKED_BACK) :]
+    comparable = [night for night in late if not record.is_hunt(seen.root / record.FOLDER / night.name)]
     return View(
         store=seen,
         nights=shown,
         planned=planned,
         goes_on=planned is not None and record.goes_on(seen.root / record.FOLDER / begins),
         bugs=bugs(shown),
-        grids=grid.grids(shown, planned),
-        lines=figures.lines(shown[-figures.SHOWN :]) if shown else {},
+        grids=grid.grids(comparable, planned),
+        lines=figures.lines(comparable[-figures.SHOWN :]) if comparable else {},
         unjudged=[one for one in seen.unjudged if begins <= one.stamp < ends][::-1],
+        hunt=hunt.summarize(planned) if planned is not None and is_hunt else None,
     )
 
 

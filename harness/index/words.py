@@ -84,7 +84,10 @@ def _unfinished(planned: NightRecord | None) -> bool:
 
 def plan_texts(view: View) -> Iterator[str]:
     """How far the plan of the night is, if there was one, and what else is under way."""
-    if view.planned is not None:
+    if view.planned is not None and view.hunt is not None:
+        how = "goes on" if view.goes_on else "is over" if view.planned.finished else "was stopped"
+        yield f"The hunt {how}. {view.hunt.headline}"
+    elif view.planned is not None:
         states = Counter(entry.state for entry in view.planned.entries)
         parts = [f"{states[state]} {said}" for state, said in _STATES.items() if states[state]]
         how = "The plan goes on" if view.goes_on else "The plan is done"

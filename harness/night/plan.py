@@ -239,7 +239,7 @@ def _entries(table: dict[str, Any], given: Sequence[str], seed: int) -> Iterator
         if seeds > 1 and not simulated and not _names_simulator(table):
             raise PlanError(f'seeds: only the simulator sweeps seeds; add world = "{SIMULATED_WORLD}"')
         for workload in workloads.named(value(options, "workload") or "all"):
-            yield _entry(options, workload, seed, seeds if simulated else 1)
+            yield entry_of(options, workload, seed, seeds if simulated else 1)
 
 
 def _names_simulator(table: dict[str, Any]) -> bool:
@@ -254,7 +254,7 @@ def _survey(given: Sequence[str], seed: int) -> Iterator[EntryRecord]:
         words = [f"--system={system}", f"--world={REAL_WORLD}", *shlex.split(known.run)]
         if set(given) <= set(words):
             options = parsed(words)
-            entry = _entry(options, value(options, "workload"), seed, 1)
+            entry = entry_of(options, value(options, "workload"), seed)
             entry.known = known
             yield entry
 
@@ -268,8 +268,8 @@ def _words(key: str, item: Any) -> list[list[str]]:
     return [words] if key == "setting" else [[word] for word in words]
 
 
-def _entry(options: Options, workload: str, seed: int, seeds: int) -> EntryRecord:
-    """One run, planned, or skipped if it cannot be done."""
+def entry_of(options: Options, workload: str, seed: int, seeds: int = 1) -> EntryRecord:
+    """Return the entry for one run: planned, or skipped if it cannot be done. Raises PlanError."""
     from splitbrain.harness import assembly
     from splitbrain.nemesis import NemesisError
 

@@ -11,15 +11,17 @@ Rules
 4. However the night ends, its processes end first, and the record says what became of them. A night that was
    killed takes them with it, and its record says the same (`harness.store.night.read`).
 5. Nothing begins where there is no room for what it would leave.
+6. A hunt's entries are drawn one at a time, whenever no planned entry is left that would be over in time.
 """
 
 from __future__ import annotations
 
+import itertools
 import selectors
 import shutil
 import sys
 import time
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -27,8 +29,8 @@ from pathlib import Path
 from splitbrain.harness import index, store
 from splitbrain.harness.night import plan
 from splitbrain.harness.night.process import Machines, Worker, settled
-from splitbrain.harness.night.work import Job
-from splitbrain.harness.options import SIMULATED_WORLD, resolve
+from splitbrain.harness.night.work import Job, Trial
+from splitbrain.harness.options import IN_MEMORY, SIMULATED_WORLD, resolve
 from splitbrain.harness.store import StoreError
 from splitbrain.harness.store.night import EntryRecord, Keeper
 
@@ -38,7 +40,11 @@ _SWEEP_SECONDS = 10.0
 """With less a sweep is not worth its beginning."""
 _ROOM_BYTES = 64 << 20
 """Of one entry, on the store's disk."""
-
+_TRIAL_ROOM_BYTES = 1 << 30
+"""Of a trial on real processes. Systems reserve space for their logs, and crash if they cannot: a hunt would
+report that as a bug."""
+_DRAWS_MAX = 20
+"""Trials that are drawn in search of one that would be over in time."""
 
 _LOOKED_FOR = "failed on real processes"
 
@@ -46,12 +52,29 @@ _LOOKED_FOR = "failed on real processes"
 class Conductor:
     """A night that goes on. Once it has begun the keeper is its own."""
 
-    def __init__(self, keeper: Keeper, root: Path, machines: Machines) -> None:
+    OUT_OF_TIME = "the night's time budget ran out"
+
+    def __init__(
+        self,
+        keeper: Keeper,
+        root: Path,
+        machines: Machines,
+        *,
+        drawn: Iterator[EntryRecord] | None = None,
+        on_change: Callable[[int], None] = lambda number: None,
+    ) -> None:
+        """`drawn`: the trials of a hunt. `on_change`: called with the number of an entry that has news."""
+        self._drawn = drawn
+        self._on_change = on_change
         self.record = keeper.record
         self._keeper = keeper
         self._root = root
         self._machines = machines
-        self._demands = [_Demand.of(entry, root) for entry in self.record.entries]
+        self._demands = {
+            number: _Demand.of(entry, root)
+            for number, entry in enumerate(self.record.entries)
+            if entry.state not in ("done", "skipped")
+        }
         self._workers: dict[int, Worker] = {}
         """By the number of their entry."""
         self._selector = selectors.DefaultSelector()
@@ -72,7 +95,7 @@ class Conductor:
                 yield from self._hear()
             for entry in self.record.entries:
                 if entry.state == "planned":
-                    entry.state, entry.reason = "skipped", "the night's time budget ran out"
+                    entry.state, entry.reason = "skipped", self.OUT_OF_TIME
                     yield entry
             self.record.finished = store.now()
             self._save()
@@ -102,15 +125,15 @@ class Conductor:
         """Begin what there is room for. Whether anything goes on."""
         while len(self._workers) < self._machines.room() and (number := self._next()) is not None:
             free = shutil.disk_usage(self._root).free
-            if free < _ROOM_BYTES * (len(self._workers) + 1):
+            entry = self.record.entries[number]
+            if free < self._room_for(entry) * (len(self._workers) + 1):
                 if self._workers:
                     break
                 raise StoreError(f"{self._root}: only {free >> 20} MB are free, too few for another run")
-            entry = self.record.entries[number]
             entry.state = "running"
             self._save()
             output = self._keeper.folder / "output" / f"{number}.txt"
-            job = Job(entry=entry, store=str(self._root), seconds=self.left())
+            job = Job(entry=entry, store=str(self._root), seconds=self.left(), trial=self._trial())
             try:
                 output.parent.mkdir(exist_ok=True)
                 worker = self._machines.begin(job, output)
@@ -121,14 +144,41 @@ class Conductor:
             self._selector.register(worker.stdout, selectors.EVENT_READ, number)
         return bool(self._workers)
 
+    def _room_for(self, entry: EntryRecord) -> int:
+        is_real_trial = self.record.hunt is not None and entry.world not in (SIMULATED_WORLD, IN_MEMORY)
+        return _TRIAL_ROOM_BYTES if is_real_trial else _ROOM_BYTES
+
+    def _trial(self) -> Trial | None:
+        if self.record.hunt is None:
+            return None
+        rerun = (runs[0].trial for entry in self.record.entries if len(runs := entry.trial_runs) > 1)
+        known = sorted({trial.cause for trial in rerun if trial is not None})
+        return Trial(known_causes=known, events=self.record.hunt.events)
+
+    def _in_time(self) -> list[int]:
+        """Return the planned entries that would be over in time."""
+        return [
+            number
+            for number, demand in self._demands.items()
+            if self.record.entries[number].state == "planned" and demand.seconds <= self.left()
+        ]
+
+    def _draw(self) -> list[int]:
+        """Plan the next trial that would be over in time, and return its number. If none is, draw no more."""
+        for entry in itertools.islice(self._drawn or (), _DRAWS_MAX):
+            demand = _Demand.of(entry, self._root)
+            if demand.seconds <= self.left():
+                self._demands[number := len(self.record.entries)] = demand
+                self.record.entries.append(entry)
+                return [number]
+        self._drawn = None
+        return []
+
     def _next(self) -> int | None:
         """The entry that is to begin now, if any is."""
         taken = {place for number in self._workers for place in self._demands[number].places}
-        possible = [
-            number
-            for number, (entry, demand) in enumerate(zip(self.record.entries, self._demands, strict=True))
-            if entry.state == "planned" and demand.seconds <= self.left() and taken.isdisjoint(demand.places)
-        ]
+        in_time = self._in_time() or self._draw()
+        possible = [number for number in in_time if taken.isdisjoint(self._demands[number].places)]
         simulated = {entry.world == SIMULATED_WORLD for entry in self.at_work()}
 
         def later(number: int) -> tuple[bool, bool]:
@@ -156,6 +206,7 @@ class Conductor:
             self._save()
             if worker is not None:
                 worker.go_on()
+                self._on_change(number)
             else:
                 yield self.record.entries[number]
 
@@ -166,6 +217,10 @@ class Conductor:
             worker = self._workers[number]
             entry = worker.heard()
             if entry is not None:
+                if entry.trial_runs:
+                    entry.judged_seconds = self.record.entries[number].judged_seconds or round(
+                        self._spent(), 1
+                    )
                 self.record.entries[number] = entry
                 yield number, worker
                 continue

@@ -11,6 +11,8 @@ Rules
 3. Whatever is known is told at once, and nothing goes on until it is written down (`harness.night.scheduler`
    does that): who is killed has lost nothing but what was under way.
 4. Ctrl-C and the end of the night's time are no failures: what there is by then is told, and judged.
+5. A hunt's trial is one run in any world. If it fails of a cause that is new to the hunt, it is rerun a few
+   times, and only then are its nodes' disks kept. A run that passes keeps nothing but its records.
 
 The process speaks through its standard streams, in lines of JSON. It gets a `Job` and tells the entry as it
 is now, and gets an empty line for each that was written down. When its standard input ends, whoever began it
@@ -33,7 +35,7 @@ import msgspec
 
 from splitbrain.harness import assembly, store
 from splitbrain.harness.execution import Missing, execute
-from splitbrain.harness.night import plan
+from splitbrain.harness.night import plan, trial
 from splitbrain.harness.options import SIMULATED_WORLD, rerun, resolve
 from splitbrain.harness.run.recorder import Unwritable
 from splitbrain.harness.simulation import scenario, shrink, sweep, words
@@ -47,6 +49,18 @@ SHRINK_SECONDS = 300.0
 _TOLD_SECONDS = 2.0
 """How often a sweep tells how far it is."""
 
+RERUNS = 3
+"""Of a trial that fails. In the simulator one is enough, because a seed determines the run."""
+
+
+class Trial(msgspec.Struct, kw_only=True):
+    """What a trial has to know of its hunt."""
+
+    known_causes: list[str]
+    """The causes of failures that were rerun already."""
+    events: dict[str, str]
+    """`HuntRecord.events`."""
+
 
 class Job(msgspec.Struct, kw_only=True):
     """What a process is to do."""
@@ -55,6 +69,7 @@ class Job(msgspec.Struct, kw_only=True):
     store: str
     seconds: float
     """How much time there is. A run that has begun is not ended by it; seeds and what shrinks them are."""
+    trial: Trial | None = None
 
 
 class Work:
@@ -66,12 +81,15 @@ class Work:
         self._options = plan.options_of(job.entry, self._root)
         self._deadline = time.monotonic() + job.seconds
         self._tell = tell
+        self._trial = job.trial
 
     def do(self) -> None:
         """All of it, as far as it goes."""
         entry = self.entry
         try:
-            if entry.world == SIMULATED_WORLD:
+            if self._trial is not None:
+                self._try(self._trial)
+            elif entry.world == SIMULATED_WORLD:
                 self._simulate()
             elif self._run(self._record()).outcome is not None and self._doubtful() and self._time():
                 self._run(self._record())
@@ -110,19 +128,42 @@ class Work:
 
         test = assembly.test_of(test_record)
         world = resolve.world(self._options)
-        _, results = execute(test_record, test, world, self._root, sys.stdout, began=begun)
+        directory, results = execute(
+            test_record, test, world, self._root, sys.stdout, began=begun, is_trial=self._trial is not None
+        )
         done.seconds = round(time.monotonic() - began, 3)
         if (why := _cut_short(results)) is not None:
             self._interrupted(why)
         else:
             if failed is not None and failed.result.outcome != results.outcome:
                 self._keep_failure(test_record, failed)
+            if self._trial is not None:
+                done.trial = trial.observe(directory, results, self._trial.events)
             done.outcome = results.outcome
             done.expected = entry.known is not None and entry.known.matches(results)
             if entry.outcome is None or entry.outcome in store.KEPT:
                 entry.outcome, entry.summary = results.outcome, results.summary
         self._tell(entry)
+        if self._trial is not None:
+            self._tidy(directory, results, done)
         return done
+
+    # --- In a hunt
+
+    def _try(self, hunt: Trial) -> None:
+        first = self._run(self._record())
+        if not _has_new_cause(first, hunt):
+            return
+        for _ in range(1 if self.entry.world == SIMULATED_WORLD else RERUNS):
+            if not self._time() or self._run(self._record()).outcome is None:
+                return
+
+    def _tidy(self, directory: Path, results: Results, done: RunRecord) -> None:
+        assert self._trial is not None
+        if results.outcome in store.KEPT:
+            trial.keep_only_records(directory)
+        elif not (_has_new_cause(done, self._trial) and done is self.entry.trial_runs[0]):
+            trial.delete_data(directory)
 
     # --- In the simulator
 
@@ -185,6 +226,10 @@ class Work:
         (folder / night.SMALL).write_bytes(scenario.encode(smallest))
         (folder / night.SCRIPT).write_text(words.script(smallest) + "\n")
         (folder / night.TEST).write_text(words.test(smallest))
+
+
+def _has_new_cause(run: RunRecord, hunt: Trial) -> bool:
+    return run.outcome in store.FAILED and run.trial is not None and run.trial.cause not in hunt.known_causes
 
 
 def _cut_short(results: Results) -> str | None:

@@ -1,7 +1,7 @@
 """The table of a run's options.
 
-`pytest harness/`, `splitbrain test`, `sweep`, `shrink`, `night` and the keys of a night's plan all take their
-options from `TABLE`. A command that a row does not list refuses the option.
+`pytest harness/`, `splitbrain test`, `sweep`, `shrink`, `night`, `hunt` and the keys of a night's plan all
+take their options from `TABLE`. A command that a row does not list refuses the option.
 
 resolve   from parsed options to a `Spec`
 validate  rejects options that contradict each other, the system or the world
@@ -21,7 +21,7 @@ from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.limits import OPTION_HELP, adjusted
 from splitbrain.harness.options.numbers import command, count, positive
 
-Command = Literal["test", "night", "plan", "sweep", "shrink"]
+Command = Literal["test", "night", "hunt", "plan", "sweep", "shrink"]
 """A place where options are given. "test" includes pytest, and "plan" is a night's TOML file."""
 
 Options: TypeAlias = argparse.Namespace
@@ -35,8 +35,8 @@ SIMULATED_WORLD = "sim"
 IN_MEMORY = "memory"
 """The name of both a world and the system that is made for it."""
 
-_EVERYWHERE: tuple[Command, ...] = ("test", "night", "plan", "sweep", "shrink")
-_IN_ANY_WORLD: tuple[Command, ...] = ("test", "night", "plan")
+_EVERYWHERE: tuple[Command, ...] = ("test", "night", "hunt", "plan", "sweep", "shrink")
+_IN_ANY_WORLD: tuple[Command, ...] = ("test", "night", "hunt", "plan")
 """The commands that are not tied to the simulator."""
 _LIMIT = "splitbrain_limit"
 
@@ -159,7 +159,7 @@ TABLE: Sequence[Option] = (
         "all, or comma-separated: register, set, session, watch, lock, append, wr, bank, queue, gossip, "
         "..., or module:Class (default: {default})",
         field="workload",
-        default_text="register,set,gossip; in a night: all",
+        default_text="register,set,gossip; in a night or a hunt: all",
         defaults={"sweep": "all", "shrink": "register"},
     ),
     Option(
@@ -168,13 +168,22 @@ TABLE: Sequence[Option] = (
         "module:Class; with a target: kill:leader (default: {default})",
         field="nemesis",
         default="none",
-        defaults={"sweep": "swarm", "shrink": "swarm"},
+        default_text="drawn",
+        defaults={"sweep": "swarm", "shrink": "swarm", "hunt": None},
     ),
     Option(
         "interval",
         "seconds from one fault to the next (default: about 15, or longer if the system needs it; in the "
         "simulator, the seed draws it)",
         field="interval",
+        parse=positive,
+        metavar="SECONDS",
+    ),
+    Option(
+        "fault-duration",
+        "seconds that a fault lasts on average; each then starts at a random time of its interval, so "
+        "different kinds overlap in part (default: long enough for a failover, if the interval allows)",
+        field="fault_duration",
         parse=positive,
         metavar="SECONDS",
     ),
@@ -207,6 +216,8 @@ TABLE: Sequence[Option] = (
         field="concurrency",
         parse=count,
         default=10,
+        default_text="drawn",
+        defaults={"hunt": None},
     ),
     Option(
         "rate",
@@ -226,11 +237,14 @@ TABLE: Sequence[Option] = (
         "seed",
         "the seed for all random choices (default: a new one for each run)",
         field="seed",
-        commands=("test", "night"),
+        commands=("test", "night", "hunt"),
         parse=int,
     ),
     Option(
-        "store", "directory of the results (default: {default})", commands=("test", "night"), default="store"
+        "store",
+        "directory of the results (default: {default})",
+        commands=("test", "night", "hunt"),
+        default="store",
     ),
     Option(
         "reads",
@@ -276,8 +290,8 @@ TABLE: Sequence[Option] = (
     ),
     Option(
         "budget",
-        'how long the night may take: "8h" (default: what the plan says)',
-        commands=("test", "night"),
+        'how long a night or a hunt may take: "8h" (default: what the plan says; for a hunt, 10min)',
+        commands=("test", "night", "hunt"),
         metavar="TIME",
     ),
     Option(
@@ -303,6 +317,7 @@ TABLE: Sequence[Option] = (
         field="moment",
         metavar="election|log:TEXT",
         default="",
+        defaults={"hunt": None},
     ),
     Option(
         "upgrade-to",

@@ -45,12 +45,13 @@ def check_night(options: Options) -> None:
 
 
 def unused_interval(options: Options) -> str | None:
-    """Return a message if `--interval` is given and there are no faults.
+    """Return a message if `--interval` or `--fault-duration` is given and there are no faults.
 
     `check` accepts that, because a night applies one interval to all its nemeses, including `none`.
     """
-    if value(options, "interval") is not None and _nemeses(options) == {"none"}:
-        return "--interval: it has no effect without a --nemesis"
+    for name in ("interval", "fault-duration"):
+        if value(options, name) is not None and _nemeses(options) == {"none"}:
+            return f"--{name}: it has no effect without a --nemesis"
     return None
 
 
@@ -80,6 +81,9 @@ def _check_faults(options: Options) -> None:
     nemeses = _nemeses(options)
     if value(options, "moment") and nemeses == {"none"}:
         raise WrongOption("--moment: it sets the timing of faults, so it needs a --nemesis")
+    interval, duration = value(options, "interval"), value(options, "fault-duration")
+    if interval is not None and duration is not None and duration >= interval:
+        raise WrongOption(f"--fault-duration={duration:g}: it must be shorter than --interval={interval:g}")
     if value(options, "upgrade-to") and not nemeses & {"upgrade", "all"}:
         raise WrongOption("--upgrade-to: it has no effect without --nemesis=upgrade")
 

@@ -36,6 +36,7 @@ class Plan(BaseSpec, frozen=True, kw_only=True):
     time_limit: float | None = None
     """None: the workload's."""
     interval: float | None = None
+    fault_duration: float | None = None
 
     @classmethod
     def from_options(cls, options: Options, workloads: Iterable[str]) -> Plan:

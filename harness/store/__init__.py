@@ -33,6 +33,7 @@ from splitbrain.harness.store import file_locks, formats, paths, redaction
 from splitbrain.harness.store.errors import NewerFormat, StoreError, unwritable
 from splitbrain.harness.store.records import (
     EXIT_CODES,
+    FAILED,
     FORMAT,
     KEPT,
     JudgingRecord,
@@ -49,6 +50,7 @@ __all__ = [
     "ADAPTER",
     "CHECKOUT",
     "EXIT_CODES",
+    "FAILED",
     "FORMAT",
     "KEPT",
     "LOCK",

@@ -23,7 +23,8 @@ TRACE = 1
 """protocol.jsonl. test.json holds its version too."""
 DIGEST = 1
 """A line of runs.jsonl. Each line has a version, because the files of several stores can be concatenated."""
-NIGHT = 1
+NIGHT = 2
+"""night.json. Format 1 has no hunts."""
 EMBEDDED_RUN = 1
 """The archive in report.html. Its first member, format.json, holds the version."""
 

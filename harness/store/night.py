@@ -22,6 +22,7 @@ Rules
 from __future__ import annotations
 
 from contextlib import suppress
+from itertools import filterfalse, islice
 from pathlib import Path
 from typing import Literal
 
@@ -52,6 +53,24 @@ _LOCK_SECONDS = 1.0
 """How long a night waits for its lock: who looks whether it goes on has it for a moment."""
 
 
+class TrialRecord(msgspec.Struct, kw_only=True):
+    """What happened in one run of a hunt. It outlasts the run's history."""
+
+    symptoms: list[str]
+    """What went wrong (`harness.store.signatures`)."""
+    faults: dict[str, int]
+    """How many faults took effect, by kind. Each operation is a kind: "maintenance:compaction"."""
+    aimed: int
+    """How many of them came at their `--moment`."""
+    events: list[str]
+    """Those of `HuntRecord.events` that a node logged."""
+
+    @property
+    def cause(self) -> str:
+        """The symptom that explains the others; "" if the run passed."""
+        return next(iter(self.symptoms), "")
+
+
 class RunRecord(msgspec.Struct, kw_only=True):
     """One run of an entry."""
 
@@ -64,6 +83,8 @@ class RunRecord(msgspec.Struct, kw_only=True):
     """From the start of its process to the end."""
     expected: bool = False
     """Whether it shows the known result of its entry."""
+    trial: TrialRecord | None = None
+    """Set in a hunt, once the run is judged."""
 
 
 class EntryRecord(msgspec.Struct, kw_only=True):
@@ -90,6 +111,8 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     """Of its first run that was not valid, if there is one."""
     summary: str = ""
     """The sentence that goes with the outcome."""
+    judged_seconds: float = 0.0
+    """Of a hunt's trial: how much of the budget was spent when its first outcome was known."""
     tried: int = 0
     """So many of the seeds."""
     runs: list[RunRecord] = []
@@ -100,6 +123,17 @@ class EntryRecord(msgspec.Struct, kw_only=True):
     def shown(self) -> list[str]:
         """The options without their secrets, for pages and terminals."""
         return list(map(redaction.argument, self.options))
+
+    @property
+    def command(self) -> list[str]:
+        """The command that does its first run, without secrets."""
+        words = [f"--{name}={getattr(self, name)}" for name in ("system", "world", "workload", "nemesis")]
+        return ["splitbrain", "test", *words, *self.shown, f"--seed={self.seed}"]
+
+    @property
+    def trial_runs(self) -> list[RunRecord]:
+        """The judged runs of a hunt's entry: the trial, and then its reruns."""
+        return [run for run in self.runs if run.trial is not None]
 
     @property
     def outcomes(self) -> list[Outcome]:
@@ -126,6 +160,23 @@ class PlanRecord(msgspec.Struct, kw_only=True):
     text: str
 
 
+class HuntRecord(msgspec.Struct, kw_only=True):
+    """How the entries of a hunt are drawn (`harness.hunt`)."""
+
+    options: list[str]
+    """The user's options, which hold for every trial."""
+    seed: int
+    drawn: int = 0
+    """How many trials the seed has drawn, including those that were too long for the time that was left."""
+    trials_max: int | None = None
+    features: dict[str, list[str]] = {}
+    """The workloads, faults and settings that a trial can draw."""
+    events: dict[str, str] = {}
+    """`SearchSpace.events`."""
+    left_out: dict[str, str] = {}
+    """The faults and settings that no trial can have, each with the reason."""
+
+
 class NightRecord(msgspec.Struct, kw_only=True):
     """night.json."""
 
@@ -142,6 +193,20 @@ class NightRecord(msgspec.Struct, kw_only=True):
     """Of splitbrain, Python, the kernel, and whatever else the runs say of theirs."""
     entries: list[EntryRecord]
     """In the order in which they were to run."""
+    hunt: HuntRecord | None = None
+    """Set if the entries are drawn and not planned."""
+
+
+class _Kind(msgspec.Struct):
+    hunt: HuntRecord | None = None
+
+
+def is_hunt(folder: Path) -> bool:
+    """Return whether the night is a hunt. A night without a readable record is none."""
+    try:
+        return store.read(folder / "night.json", _Kind).hunt is not None
+    except (StoreError, FileNotFoundError):
+        return False
 
 
 def nights(root: Path) -> list[Path]:
@@ -151,9 +216,9 @@ def nights(root: Path) -> list[Path]:
 
 
 def earlier(root: Path) -> list[NightRecord]:
-    """The last nights of a store, the newest first. (A damaged one says nothing.)"""
+    """The last planned nights of a store, the newest first. (A damaged one says nothing.)"""
     records = []
-    for folder in nights(root)[:_REMEMBERED]:
+    for folder in islice(filterfalse(is_hunt, nights(root)), _REMEMBERED):
         with suppress(StoreError, FileNotFoundError):
             records.append(read(folder))
     return records

@@ -31,6 +31,9 @@ KEPT: frozenset[Outcome] = frozenset({"valid", "allowed"})
 """Outcomes of runs in which every promise was kept. `allowed`: something was seen that a stronger promise
 would forbid, as stale reads where nobody promised fresh ones."""
 
+FAILED: frozenset[Outcome] = frozenset({"invalid", "crashed", "no liveness"})
+"""Outcomes that are evidence against the system. Those that are neither kept nor failed show nothing."""
+
 FORMAT = formats.TEST
 
 

@@ -76,6 +76,8 @@ class Spec(BaseSpec, frozen=True, kw_only=True):
     """Seconds of the main phase."""
     interval: float | None = None
     """Seconds from one fault to the next. If None, the nemesis decides."""
+    fault_duration: float | None = None
+    """Mean seconds that a fault lasts. If None, the nemesis decides."""
     stop_on_violation: bool = False
     image: str | None = None
     """The nodes' image in the docker world."""

@@ -143,3 +143,13 @@ def test_in_a_default_run_each_fault_outlasts_an_election_and_there_is_quiet_bet
     assert len(times) == 4
     assert all(stop - start > 3.999 for start, stop in zip(times[::2], times[1::2], strict=True))
     assert times[2] - times[1] > 0.5
+
+
+@given(seed=st.integers(0, 2**32))
+def test_faults_with_a_duration_are_that_short_whatever_the_system_needs(seed: int) -> None:
+    timing = Timing(22.0, fault_seconds=6.0, interval=1.0, duration=0.2, turn=(1, 2))
+    times = [time_of(operation) / SECOND for operation in faults("kill", TARGETS, timing, Random(seed))]
+    assert len(times) == 2 * 20 and times == sorted(times)
+    starts, stops = times[::2], times[1::2]
+    assert all(0.099 < stop - start < 0.301 for start, stop in zip(starts, stops, strict=True))
+    assert max(start % 1 for start in starts) > 0.15, "they start anywhere in their turns"

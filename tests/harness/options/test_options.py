@@ -20,6 +20,7 @@ SAMPLES = {
     "workload": {"workload": "set"},
     "nemesis": {"nemesis": "pause:leader"},
     "interval": {"interval": 1.23456789},
+    "fault-duration": {"fault-duration": 0.25},
     "nodes": {"nodes": 7},
     "servers": {"servers": 3},
     "datacenters": {"datacenters": 2},

@@ -1,0 +1,220 @@
+"""`splitbrain hunt`: short trials with drawn options, until the budget is spent. See docs/hunt.md."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import signal
+import sys
+import time
+import zlib
+from contextlib import closing
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from splitbrain.harness.cli import night
+from splitbrain.harness.cli._output import USAGE_ERROR
+from splitbrain.harness.cli._trust import add_trust
+from splitbrain.harness.options import WrongOption, add_options, changed, value
+from splitbrain.harness.options.numbers import count
+from splitbrain.harness.terminal import printable
+
+if TYPE_CHECKING:
+    from splitbrain.harness.hunt.space import Space
+    from splitbrain.harness.night.process import Machines
+    from splitbrain.harness.store.night import Keeper, NightRecord
+
+BUDGET = "10min"
+_INDEX_SECONDS = 30.0
+"""How old the index page may get while no trial fails."""
+_OF_THE_HUNT = ("--seed=", "--store=", "--budget=")
+"""The options that do not describe a trial."""
+
+
+def add(commands: Any) -> None:
+    """Add the command to the parser's."""
+    hunt = commands.add_parser(
+        "hunt",
+        help="search for bugs with short trials whose workload, faults and settings are drawn",
+        epilog="A run option that you give holds for every trial. The hunt draws the workload, nodes, "
+        "concurrency, rate, nemesis, interval, fault duration, moment, time limit and settings that you "
+        "leave out.",
+    )
+    night.add_machines(hunt)
+    hunt.add_argument("--trials", type=count, metavar="N", help="stop after N trials, or at the budget")
+    hunt.add_argument(
+        "--resume", action="store_true", help="resume the last hunt; with --budget, also a finished one"
+    )
+    add_options(hunt.add_argument, "hunt")
+    add_trust(hunt, _hunt, "with --resume: use any code, commands and hosts that the hunt's record names")
+
+
+def _hunt(options: argparse.Namespace) -> int:
+    from splitbrain.harness.night.plan import PlanError
+    from splitbrain.harness.registry import UnknownName
+    from splitbrain.harness.store import StoreError
+    from splitbrain.harness.trust import Untrusted
+    from splitbrain.harness.workers.dask import NoCluster
+    from splitbrain.harness.worlds import SetupError
+
+    root = Path(value(options, "store"))
+    try:
+        machines = night.machines_of(options)
+        keeper, space = _resume(root, options) if options.resume else _begin(root, options)
+    except (PlanError, StoreError, NoCluster, WrongOption, UnknownName, Untrusted, SetupError) as error:
+        return _complain(str(error), USAGE_ERROR)
+    signal.signal(signal.SIGTERM, night.terminated)
+    with closing(keeper):
+        return _run(keeper, space, root, machines)
+
+
+def _fixed(options: argparse.Namespace) -> list[str]:
+    return [word for word in changed(options, "hunt") if not word.startswith(_OF_THE_HUNT)]
+
+
+def _begin(root: Path, options: argparse.Namespace) -> tuple[Keeper, Space]:
+    from splitbrain.harness import store
+    from splitbrain.harness.hunt import trials
+    from splitbrain.harness.hunt.space import explore
+    from splitbrain.harness.night import plan
+    from splitbrain.harness.options import resolve
+    from splitbrain.harness.store import night as record
+
+    budget = plan.duration(value(options, "budget") or BUDGET)
+    if (missing := resolve.choose_world(options)) is not None:
+        _say(f"The hunt uses the simulator: {missing}")
+    space = explore(_fixed(options), is_local=options.on is None)
+    seed = value(options, "seed")
+    hunt = record.HuntRecord(
+        options=list(space.fixed),
+        seed=zlib.crc32(os.urandom(4)) if seed is None else seed,
+        trials_max=options.trials,
+        features=space.features,
+        events=dict(space.events),
+        left_out=dict(space.left_out),
+    )
+    trials.draw(space, hunt.seed)  # options that leave no trial are refused before anything is stored
+    planned = record.NightRecord(
+        started=store.now(),
+        plan=record.PlanRecord(path=None, text=""),
+        budget_seconds=budget,
+        versions=store.versions(),
+        entries=[],
+        hunt=hunt,
+    )
+    return record.create(root, planned), space
+
+
+def _resume(root: Path, options: argparse.Namespace) -> tuple[Keeper, Space]:
+    from splitbrain.harness.hunt.space import explore
+    from splitbrain.harness.night import plan
+    from splitbrain.harness.store import night as record
+
+    if given := [word for word in changed(options, "hunt") if not word.startswith(("--store=", "--budget="))]:
+        raise plan.PlanError(f"--resume: the hunt has its options already, so leave out {given[0]}")
+    directory = next(filter(record.is_hunt, record.nights(root)), None)
+    if directory is None:
+        raise plan.PlanError(f"--resume: there is no hunt in {root}")
+    keeper = record.Keeper(directory)
+    try:
+        stored, hunt, budget = keeper.record, keeper.record.hunt, value(options, "budget")
+        assert hunt is not None
+        if stored.finished is not None and budget is None:
+            raise plan.PlanError(
+                f"--resume: the last hunt in {root} was finished at {stored.finished}; add --budget=TIME "
+                "to extend it"
+            )
+        if not options.trust:
+            _check_trust(keeper)
+        space = explore(hunt.options, is_local=options.on is None)
+        if budget is not None:
+            stored.budget_seconds = stored.spent_seconds + plan.duration(budget)
+        if options.trials is not None or stored.finished is not None:
+            hunt.trials_max = options.trials and len(stored.entries) + options.trials
+        stored.finished = None
+    except BaseException:
+        keeper.close()
+        raise
+    return keeper, space
+
+
+def _check_trust(keeper: Keeper) -> None:
+    """Check that the hunt may be resumed without `--trust`. Raises Untrusted, WrongOption, UnknownName."""
+    from splitbrain.harness.hunt.space import stand_ins
+
+    assert keeper.record.hunt is not None
+    unfinished = [entry for entry in keeper.record.entries if entry.state not in ("done", "skipped")]
+    night.check_trust(keeper, [*stand_ins(keeper.record.hunt.options), *unfinished])
+
+
+def _how_to_resume(keeper: Keeper, root: Path) -> str:
+    return night.how_to_resume("hunt", root, lambda: _check_trust(keeper))
+
+
+def _run(keeper: Keeper, space: Space, root: Path, machines: Machines) -> int:
+    from splitbrain.harness import index
+    from splitbrain.harness.hunt import trials
+    from splitbrain.harness.hunt.obstacles import Obstacle, Obstacles
+    from splitbrain.harness.index import hunt as result
+    from splitbrain.harness.night.plan import PlanError
+    from splitbrain.harness.night.scheduler import Conductor
+    from splitbrain.harness.store import EXIT_CODES, StoreError
+
+    record = keeper.record
+    assert record.hunt is not None
+    drawn, progress = trials.draw_all(space, record), _Progress(record)
+    conductor = Conductor(keeper, root, machines, drawn=drawn, on_change=progress.show)
+    _say(
+        f"Hunting for {result.clock(conductor.left())} with --seed={record.hunt.seed}, {machines.room()} at "
+        f"a time: {keeper.folder}"
+    )
+    obstacles, indexed = Obstacles(record), time.monotonic()
+    stopped: tuple[str, int] | None = None
+    try:
+        with closing(conductor.finished()) as finished:
+            for entry in finished:
+                if conductor.left() > 0 and entry.reason != conductor.OUT_OF_TIME:
+                    obstacles.check(entry)
+                if entry.failures or time.monotonic() - indexed > _INDEX_SECONDS:
+                    index.refresh(root, sys.stdout)
+                    indexed = time.monotonic()
+    except KeyboardInterrupt:
+        stopped = f"stopped by Ctrl-C: {_how_to_resume(keeper, root)}", night.INTERRUPTED
+    except StoreError as error:
+        stopped = f"{error}; {_how_to_resume(keeper, root)}", EXIT_CODES["setup failed"]
+    except (Obstacle, PlanError) as error:
+        stopped = str(error), EXIT_CODES["setup failed"]
+    summary = result.summarize(record)
+    if stopped is None or summary.judged:
+        for line in ["", *result.lines(summary, root), "", f"Index: {root / 'index.html'}"]:
+            _say(line)
+    if stopped is None and not record.entries:
+        _say("The budget is too short for one trial: raise --budget.")
+    return EXIT_CODES[summary.outcome] if stopped is None else _complain(*stopped)
+
+
+class _Progress:
+    """Prints a line for each run as soon as it is judged."""
+
+    def __init__(self, record: NightRecord) -> None:
+        self._record = record
+        self._shown = {number: len(entry.outcomes) for number, entry in enumerate(record.entries)}
+
+    def show(self, number: int) -> None:
+        from splitbrain.harness.index import hunt as result
+
+        runs = self._record.entries[number].trial_runs
+        for position in range(self._shown.get(number, 0), len(runs)):
+            if runs[position].outcome != "setup failed":  # an obstacle, or the result, reports it
+                _say(result.progress_line(self._record, number, position))
+        self._shown[number] = len(runs)
+
+
+def _say(text: str) -> None:
+    sys.stdout.write(printable(text) + "\n")
+    sys.stdout.flush()
+
+
+def _complain(text: str, code: int) -> int:
+    sys.stderr.writelines(printable(line) + "\n" for line in f"splitbrain hunt: {text}".splitlines())
+    return code

@@ -1,0 +1,191 @@
+"""What the trials of a hunt can draw from: the adapter's search space, less what the user has fixed and what
+the system or the world cannot do."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from splitbrain import workloads
+from splitbrain.harness import assembly, registry
+from splitbrain.harness.execution import lacking
+from splitbrain.harness.faults.kinds import MAINTENANCE
+from splitbrain.harness.night.plan import PlanError
+from splitbrain.harness.options import SIMULATED_WORLD, Options, parsed, resolve, validate, value
+from splitbrain.harness.store.night import EntryRecord
+from splitbrain.harness.systems import Operated, System, etcd_search, proconsul_search, unknown_setting
+from splitbrain.harness.systems.search import SearchSpace, Setting
+from splitbrain.harness.test import Test
+from splitbrain.nemesis import NemesisError
+
+_BUILT_IN = {"etcd": etcd_search.SEARCH_SPACE, "proconsul": proconsul_search.SEARCH_SPACE}
+"""By the system's name: Consul's adapter inherits from proconsul's, but has other settings."""
+
+
+@dataclass(frozen=True, slots=True)
+class Space:
+    """The choices of one hunt."""
+
+    fixed: Sequence[str]
+    """The user's options, which hold for every trial."""
+    workloads: Sequence[str]
+    kinds: Mapping[int | None, Sequence[str]]
+    """The kinds of fault for each node count that may be drawn. The key is None if the count is fixed."""
+    nodes: Sequence[int | None]
+    settings: Mapping[str, Sequence[str]]
+    operations: Sequence[str]
+    moments: Mapping[str, str]
+    events: Mapping[str, str]
+    fault_seconds: float
+    """How long the system needs to go on without a node. It scales the trials' times."""
+    left_out: Mapping[str, str]
+    """The faults and settings that no trial can have, each with the reason."""
+
+    @property
+    def features(self) -> dict[str, list[str]]:
+        """The choices by group, named as the hunt's result counts them."""
+        kinds = {kind for some in self.kinds.values() for kind in some}
+        if value(parsed(self.fixed, "hunt"), "nemesis") is not None:
+            kinds = set()
+        elif MAINTENANCE.name in kinds:
+            kinds = kinds - {MAINTENANCE.name} | {f"{MAINTENANCE.name}:{one}" for one in self.operations}
+        settings = [f"{name}={one}" for name, values in self.settings.items() for one in values]
+        return {"workloads": list(self.workloads), "faults": sorted(kinds), "settings": settings}
+
+
+def explore(fixed: Sequence[str], *, is_local: bool = True) -> Space:
+    """Return the choices that the user's options leave. These must name the world.
+
+    `is_local`: whether the trials run on this machine, so that the system can be examined here.
+    Raises PlanError, WrongOption and UnknownName.
+    """
+    given = parsed(fixed, "hunt")
+    system = registry.system(value(given, "system"))
+    declared = _declared_by(system)
+    nodes = _node_counts(given, declared)
+    widest = {count: _widest(fixed, count) for count in dict.fromkeys(nodes)}
+    largest = widest[max(widest, key=lambda count: count or 0)]
+    validate.check(largest)
+    names = workloads.named(value(given, "workload") or "all")
+    promised = _promised(largest, names, is_named=value(given, "workload") not in (None, "all"))
+    tests = {count: _test(options, promised[0]) for count, options in widest.items()}
+    test, world = _test(largest, promised[0]), resolve.world(largest)
+    if is_local and (missing := lacking(test, world)) is not None:
+        raise PlanError(missing)
+    settings, left_out = _settings(test, declared, can_ask=is_local and not world.foreign)
+    return Space(
+        fixed=fixed,
+        workloads=promised,
+        kinds={count: sorted(frozenset[str]().union(*one.nemesis.asked)) for count, one in tests.items()},
+        nodes=nodes,
+        settings=settings,
+        operations=system.operations if isinstance(system, Operated) else (),
+        moments=declared.moments,
+        events={} if test.options.adopted else declared.events,
+        fault_seconds=system.fault_seconds(test.options),
+        left_out={**test.nemesis.skipped, **left_out},
+    )
+
+
+def stand_ins(fixed: Sequence[str]) -> list[EntryRecord]:
+    """Return entries that name everything that the options can make a trial import or run."""
+    return [
+        EntryRecord(
+            system="proconsul",
+            world=SIMULATED_WORLD,
+            workload=name,
+            nemesis="none",
+            options=[*fixed, f"--workload={name}"],
+            seed=0,
+        )
+        for name in workloads.named(value(parsed(fixed, "hunt"), "workload") or "register")
+    ]
+
+
+def _declared_by(system: System) -> SearchSpace:
+    """Return the adapter's search space, or the default one. Raises PlanError if it has a mistake."""
+    declared = getattr(system, "search_space", None) or _BUILT_IN.get(system.name) or SearchSpace()
+    if (mistake := _find_mistake(system, declared)) is not None:
+        raise PlanError(f"the search space of {system.name}: {mistake}")
+    return declared
+
+
+def _find_mistake(system: System, declared: object) -> str | None:
+    if not isinstance(declared, SearchSpace):
+        return f"`search_space` must be a SearchSpace, not {type(declared).__name__}"
+    for setting in declared.settings:
+        if not isinstance(setting, Setting):
+            return f"`settings` must be a list of Setting, but has {setting!r}"
+        if not isinstance(setting.values, list | tuple) or not setting.values:
+            return f"{setting.name} needs a list of values, not {setting.values!r}"
+        if not setting.optional and (why := unknown_setting(system, setting.name)):
+            return why
+    if not declared.nodes or not all(type(count) is int and count > 0 for count in declared.nodes):
+        return f"`nodes` must list whole numbers of at least 1, not {declared.nodes!r}"
+    operations = system.operations if isinstance(system, Operated) else ()
+    for operation in declared.moments:
+        if operation not in operations:
+            return f"`moments` names {operation!r}, which is not among the adapter's `operations`"
+    return None
+
+
+def _node_counts(given: Options, declared: SearchSpace) -> Sequence[int | None]:
+    if value(given, "nodes") is not None or resolve.places(given) is not None:
+        return [None]
+    servers = value(given, "servers") or 1
+    return [count for count in declared.nodes if count >= servers] or [servers]
+
+
+def _widest(fixed: Sequence[str], nodes: int | None) -> Options:
+    """Return the options of a run with every fault that a trial of this size can have."""
+    return parsed(["--nemesis=all", *([f"--nodes={nodes}"] if nodes else []), *fixed])
+
+
+def _test(options: Options, workload: str) -> Test:
+    try:
+        return assembly.test_of(resolve.record(options, workload, value(options, "nemesis")))
+    except NemesisError as error:
+        raise PlanError(str(error)) from error
+
+
+def _promised(options: Options, names: Sequence[str], *, is_named: bool) -> Sequence[str]:
+    """Return the workloads that the system promises. Raises PlanError if a named one is not among them."""
+    tests = {name: assembly.test_of(resolve.record(options, name, "none")) for name in names}
+    refusals = {name: why for name, test in tests.items() if (why := assembly.unpromised(test))}
+    if refusals and (is_named or len(refusals) == len(tests)):
+        raise PlanError(next(iter(refusals.values())))
+    promises = {name: test.promise for name, test in tests.items() if test.promise is not None}
+    # A workload whose violations are all `allowed` can find no bug.
+    return [name for name, promise in promises.items() if promise.given or is_named] or [*promises]
+
+
+def _settings(
+    test: Test, declared: SearchSpace, *, can_ask: bool
+) -> tuple[dict[str, Sequence[str]], dict[str, str]]:
+    """Return the settings to draw from, and the reason for each that is left out."""
+    drawn: dict[str, Sequence[str]] = {}
+    left_out: dict[str, str] = {}
+    taken = {name.lstrip("-") for name in test.options.upgraded().extra or {}}
+    for setting in declared.settings:
+        names, values = [setting.name, *setting.aliases], [str(one) for one in setting.values]
+        if taken.intersection(names):
+            continue
+        if test.options.adopted:
+            left_out[setting.name] = "the nodes run a system that is set up already"
+        elif not setting.optional:
+            drawn[setting.name] = values
+        elif not can_ask:
+            left_out[setting.name] = "some versions lack it, and the agent is not on this machine"
+        elif name := next((name for name in names if _is_accepted(test, name, values[0])), None):
+            drawn[name] = values
+        else:
+            left_out[setting.name] = "this version does not have it"
+    return drawn, left_out
+
+
+def _is_accepted(test: Test, name: str, setting: str) -> bool:
+    options = replace(test.options, extra={**(test.options.extra or {}), name: setting})
+    try:
+        return unknown_setting(test.system, name) is None and test.system.missing(options) is None
+    except OSError:  # the agent cannot be run, which the first trial reports
+        return False

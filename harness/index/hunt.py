@@ -1,0 +1,223 @@
+"""The result of a hunt, from its record alone: for the terminal, the page and the Markdown summary."""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from splitbrain.harness.faults.kinds import KINDS, MAINTENANCE
+from splitbrain.harness.run.checking import weightiest
+from splitbrain.harness.store import FAILED, KEPT, Outcome
+from splitbrain.harness.store.night import EntryRecord, NightRecord, TrialRecord
+
+
+@dataclass(frozen=True, slots=True)
+class Cause:
+    """The trials that failed, or came to no verdict, for one reason."""
+
+    name: str
+    trials: Sequence[EntryRecord]
+    example: EntryRecord
+    """The trial that repeated best, or else the first."""
+
+    @property
+    def run(self) -> str | None:
+        """The directory of the example's first run."""
+        return next((run.folder for run in self.example.trial_runs), None)
+
+    @property
+    def command(self) -> str:
+        return shlex.join(self.example.command)
+
+    @property
+    def story(self) -> str:
+        """How often it came, how soon, and how well it repeats."""
+        first = min(one.judged_seconds for one in self.trials)
+        reruns = len(self.example.trial_runs) - 1
+        repeats = (
+            f"It repeated in {_repeats(self.example)} of {_counted(reruns, 'rerun')}."
+            if reruns
+            else "The hunt ended before a rerun."
+        )
+        return f"In {_counted(len(self.trials), 'trial')}, first after {clock(first)}. {repeats}"
+
+
+@dataclass(frozen=True, slots=True)
+class Summary:
+    """What a hunt has found and tried. Reruns count only in `Cause.story`."""
+
+    seconds: float
+    outcomes: Counter[Outcome]
+    failures: Sequence[Cause]
+    doubts: Sequence[Cause]
+    """Why trials came to no verdict."""
+    tried: Mapping[str, Counter[str]]
+    """How many trials had each choice, by group."""
+    faults: Counter[str]
+    """How many faults of each kind took effect."""
+    gaps: Mapping[str, Sequence[str]]
+    """What the hunt did not test, under a heading each."""
+
+    @property
+    def judged(self) -> int:
+        """How many trials passed or failed."""
+        return sum(number for outcome, number in self.outcomes.items() if outcome in KEPT | FAILED)
+
+    @property
+    def outcome(self) -> Outcome:
+        """The weightiest failure. Without one, `unknown` unless most trials passed."""
+        if self.failures:
+            return weightiest(FAILED.intersection(self.outcomes))
+        return "valid" if 2 * self.judged > self.outcomes.total() else "unknown"
+
+    @property
+    def headline(self) -> str:
+        total = self.outcomes.total()
+        if not total:
+            return "No trial has ended, so nothing was tested."
+        failed = sum(len(cause.trials) for cause in self.failures)
+        parts = [
+            f"{failed} failed" + f" ({_counted(len(self.failures), 'cause')})" * bool(failed),
+            f"{self.outcomes['valid']} valid",
+            *([f"{self.outcomes['allowed']} allowed"] if self.outcomes["allowed"] else []),
+            f"{total - self.judged} without a verdict",
+        ]
+        return f"{_counted(total, 'trial')} in {clock(self.seconds)}: {', '.join(parts)}."
+
+    @property
+    def coverage(self) -> Iterator[tuple[str, str]]:
+        """Yield a heading and a text for what was tried, and for what was not."""
+        if self.outcomes:
+            rate = 60 * self.faults.total() / max(self.seconds, 1.0)
+            kinds = f": {_listed(self.faults)}" if self.faults else ""
+            yield "Faults that took effect", f"{self.faults.total():,}, or {rate:.0f} a minute{kinds}"
+        for group, counts in self.tried.items():
+            if counts:
+                yield f"Trials by {group}", _listed(counts)
+        for heading, names in self.gaps.items():
+            if names and self.outcomes:
+                yield heading, "; ".join(names)
+
+
+def summarize(record: NightRecord) -> Summary:
+    """Sum up the record of a hunt."""
+    hunt = record.hunt
+    assert hunt is not None
+    outcomes: Counter[Outcome] = Counter()
+    failures: defaultdict[str, list[EntryRecord]] = defaultdict(list)
+    doubts: defaultdict[str, list[EntryRecord]] = defaultdict(list)
+    tried: dict[str, Counter[str]] = {group: Counter() for group in _GROUPS}
+    faults: Counter[str] = Counter()
+    happened: set[str] = set()
+    for entry in record.entries:
+        if not entry.trial_runs:
+            is_stopped = entry.reason.startswith("stopped by Ctrl-C")  # a resumed hunt does it again
+            if entry.state in ("skipped", "interrupted") and not is_stopped:
+                outcomes["unknown"] += 1
+                doubts[entry.reason].append(entry)
+            continue
+        outcome, trial = entry.trial_runs[0].outcome or "unknown", _first(entry)
+        outcomes[outcome] += 1
+        if outcome not in KEPT:
+            (failures if outcome in FAILED else doubts)[trial.cause].append(entry)
+        if outcome != "setup failed":
+            for group, name in _choices(entry):
+                tried[group][name] += 1
+        faults.update(trial.faults)
+        happened.update(trial.events, trial.faults, (name.partition(":")[0] for name in trial.faults))
+        happened.update(_values(entry, "moment") if trial.aimed else ())
+    drawn = {name for counts in tried.values() for name in counts}
+    expected = [name for name in tried["fault"] if name.partition(":")[0] in KINDS and name != "broken-disk"]
+    gaps = {
+        "Drawn, but never took effect": sorted({*expected, *tried["moment"]} - happened),
+        "Never happened": [event for event in hunt.events if event not in happened],
+        "Never drawn": [name for names in hunt.features.values() for name in names if name not in drawn],
+        "Left out": [f"{name} ({why})" for name, why in hunt.left_out.items()],
+    }
+    return Summary(record.spent_seconds, outcomes, _causes(failures), _causes(doubts), tried, faults, gaps)
+
+
+def lines(summary: Summary, root: Path) -> Iterator[str]:
+    """Yield the result for a terminal."""
+    yield summary.headline
+    for cause in summary.failures:
+        yield from ("", f"FAILED: {cause.name}", f"  {cause.story}")
+        yield f"  {cause.example.summary.strip().splitlines()[0]}"
+        yield f"  report: {root / str(cause.run) / 'report.html'}"
+        yield f"  again:  {cause.command}"
+    for cause in summary.doubts:
+        yield from ("", f"No verdict in {_counted(len(cause.trials), 'trial')}: {cause.name}")
+        yield f"  report: {root / cause.run / 'report.html'}" if cause.run else f"  again:  {cause.command}"
+    if summary.outcomes:
+        yield ""
+    yield from (f"{heading}: {text}" for heading, text in summary.coverage)
+
+
+def progress_line(record: NightRecord, number: int, position: int) -> str:
+    """Describe a run that was just judged. `position` 0 is the trial itself, and the others are reruns."""
+    entry = record.entries[number]
+    run = entry.trial_runs[position]
+    assert run.trial is not None
+    name = f"trial {number + 1}" + f", rerun {position}" * bool(position)
+    faults = _counted(sum(run.trial.faults.values()), "fault")
+    cause = "" if run.outcome in KEPT else f": {run.trial.cause}"
+    return (
+        f"[{clock(record.spent_seconds)}/{clock(record.budget_seconds)}] {name}: {entry.workload}, "
+        f"{entry.nemesis}, {faults}: {run.outcome}{cause}"
+    )
+
+
+def clock(seconds: float) -> str:
+    """Format a duration as "9:05" or "1:09:05"."""
+    minutes, rest = divmod(round(seconds), 60)
+    return f"{minutes // 60}:{minutes % 60:02}:{rest:02}" if minutes >= 60 else f"{minutes}:{rest:02}"
+
+
+_GROUPS = ("workload", "node count", "fault", "moment", "setting")
+
+
+def _choices(entry: EntryRecord) -> Iterator[tuple[str, str]]:
+    yield "workload", entry.workload
+    yield from (("node count", count) for count in _values(entry, "nodes"))
+    for name in entry.nemesis.split(","):
+        kind, _, target = name.partition(":")
+        is_work = kind == MAINTENANCE.name and target not in ("", "leader", "one", "all")
+        yield "fault", kind if kind in KINDS and not is_work else name
+    for option in ("moment", "setting"):
+        yield from ((option, text) for text in _values(entry, option))
+
+
+def _values(entry: EntryRecord, option: str) -> list[str]:
+    return [word.partition("=")[2] for word in entry.shown if word.startswith(f"--{option}=")]
+
+
+def _first(entry: EntryRecord) -> TrialRecord:
+    trial = entry.trial_runs[0].trial
+    assert trial is not None
+    return trial
+
+
+def _repeats(entry: EntryRecord) -> int:
+    """Count the reruns that show the cause of the trial's failure."""
+    reruns = [run.trial for run in entry.trial_runs[1:] if run.trial is not None]
+    return sum(_first(entry).cause in trial.symptoms for trial in reruns)
+
+
+def _causes(trials: Mapping[str, Sequence[EntryRecord]]) -> list[Cause]:
+    """Return a cause for each group, the most frequent first."""
+    causes = [
+        Cause(name, some, max(some, key=lambda one: (_repeats(one), len(one.trial_runs))))
+        for name, some in trials.items()
+    ]
+    return sorted(causes, key=lambda cause: -len(cause.trials))
+
+
+def _listed(counts: Counter[str]) -> str:
+    return ", ".join(f"{name} ({number:,})" for name, number in sorted(counts.items()))
+
+
+def _counted(number: int, thing: str) -> str:
+    return f"{number:,} {thing}{'s' * (number != 1)}"

@@ -1,0 +1,51 @@
+"""What is noted of a hunt's trial, and which of its files are kept."""
+
+from __future__ import annotations
+
+import shutil
+from collections import Counter
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from splitbrain.harness.faults.kinds import MAINTENANCE
+from splitbrain.harness.faults.timeline import effective_faults
+from splitbrain.harness.history import History
+from splitbrain.harness.store import Results
+from splitbrain.harness.store.night import TrialRecord
+from splitbrain.harness.store.signatures import symptoms
+
+_RECORDS = ("test.json", "verdicts.json")
+"""The files from which the index knows a run."""
+
+
+def observe(directory: Path, results: Results, events: Mapping[str, str]) -> TrialRecord:
+    """Return what happened in a run that was judged. `events`: texts to look for in the logs, by name."""
+    faults: Counter[str] = Counter()
+    aimed = 0
+    for fault in effective_faults(History.read(directory / "history.jsonl")):
+        value = fault.value if isinstance(fault.value, dict) else {}
+        is_work = fault.kind == MAINTENANCE.name and "condition" in value
+        faults[f"{fault.kind}:{value['condition']}" if is_work else fault.kind] += 1
+        aimed += "moment" in value and not value.get("missed")
+    happened: set[str] = set()
+    for log in directory.glob("nodes/*/log") if events else ():
+        with suppress(OSError):
+            text = log.read_bytes()
+            happened.update(name for name, line in events.items() if line.encode() in text)
+    return TrialRecord(symptoms=symptoms(results), faults=dict(faults), aimed=aimed, events=sorted(happened))
+
+
+def keep_only_records(directory: Path) -> None:
+    """Delete the history, logs and data of a run."""
+    for path in directory.iterdir():
+        if path.is_dir() and not path.is_symlink():
+            shutil.rmtree(path, ignore_errors=True)
+        elif path.name not in _RECORDS:
+            path.unlink(missing_ok=True)
+
+
+def delete_data(directory: Path) -> None:
+    """Delete the nodes' disks, which can take hundreds of megabytes."""
+    for data in directory.glob("nodes/*/data"):
+        shutil.rmtree(data, ignore_errors=True)

@@ -1,0 +1,40 @@
+"""etcd's search space, from `etcd --help` and https://etcd.io/docs/v3.6/op-guide/configuration/.
+
+The heartbeat interval and the election timeout keep their defaults: etcd's other timeouts are constants, and
+shortening only some would change their ratios.
+"""
+
+from __future__ import annotations
+
+from splitbrain.harness.systems.search import SearchSpace, Setting
+
+
+def _graduated(name: str, *values: str) -> Setting:
+    """Return a setting that is absent from some versions, and has the prefix `experimental-` in others."""
+    return Setting(name, values, optional=True, aliases=(f"experimental-{name}",))
+
+
+SEARCH_SPACE = SearchSpace(
+    settings=(
+        Setting("snapshot-count", ("5", "50", "500")),
+        _graduated("snapshot-catchup-entries", "1", "10", "100"),
+        _graduated("compaction-batch-limit", "1", "10"),
+        Setting("backend-batch-limit", ("1", "10")),
+        Setting("backend-batch-interval", ("1ms", "1s")),
+        Setting("pre-vote", ("true", "false")),
+        Setting("initial-election-tick-advance", ("false",)),
+        _graduated("watch-progress-notify-interval", "100ms", "1s"),
+    ),
+    nodes=(1, 3, 3, 3, 3, 5),
+    moments={
+        "compaction": "compact tree index",
+        "defragmentation": "defragmenting",
+        "snapshot": "sending database snapshot to client",
+    },
+    events={
+        "a member saved a snapshot": "saved snapshot",
+        "a member installed the leader's snapshot": "applied snapshot",
+        "a member finished a compaction": "finished scheduled compaction",
+        "a member was removed": "removed member",
+    },
+)

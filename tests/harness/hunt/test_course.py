@@ -1,0 +1,175 @@
+"""The course and the result of a hunt, with runs whose outcomes the test decides."""
+
+import json
+import os
+import shutil
+from pathlib import Path
+from types import SimpleNamespace
+
+import msgspec
+import pytest
+
+from splitbrain.harness import store
+from splitbrain.harness.cli import main
+from splitbrain.harness.index.hunt import summarize
+from splitbrain.harness.night.work import Job, Work
+from splitbrain.harness.store import night as record
+from splitbrain.harness.store.night import RunRecord, TrialRecord
+from tests.support.night_command import last
+
+HUNT = ["hunt", "--system=memory", "--budget=1h", "--seed=3"]
+SAMPLE = Path(__file__).parents[1] / "store" / "releases" / "0.2.0" / "night.json"
+
+
+class Scripted(Work):
+    """A worker whose runs take the next (outcome, symptom) of a script, and no time."""
+
+    def __init__(self, job, script):
+        super().__init__(msgspec.json.decode(msgspec.json.encode(job), type=Job), lambda entry: None)
+        self._script, self._news = script, [self.entry]
+        reading, writing = os.pipe()
+        os.close(writing)
+        self.stdout = os.fdopen(reading, "rb")
+
+    def _run(self, test_record, failed=None):
+        outcome, symptom = self._script.pop(0) if self._script else ("valid", "")
+        trial = TrialRecord(symptoms=[symptom] if symptom else [], faults={"kill": 2}, aimed=0, events=[])
+        self.entry.runs.append(RunRecord(outcome=outcome, trial=trial, folder="run/20260101T000000"))
+        if self.entry.outcome is None:
+            self.entry.outcome, self.entry.summary = outcome, symptom
+        return self.entry.runs[-1]
+
+    def heard(self):
+        if not self._news:
+            return None
+        if self._script[:1] == ["Ctrl-C"]:
+            self._script.pop(0)
+            self._news.clear()
+            raise KeyboardInterrupt
+        self.do()
+        return self._news.pop()
+
+    def go_on(self):
+        pass
+
+    def interrupt(self):
+        pass
+
+    def end(self):
+        self.stdout.close()
+        return "stopped by Ctrl-C before its time was over" if self.entry.state == "running" else None
+
+
+@pytest.fixture(autouse=True)
+def script(tmp_path, monkeypatch):
+    """The outcomes of the next runs. Any further run is valid."""
+    outcomes = []
+    machines = SimpleNamespace(room=lambda: 1, begin=lambda job, output: Scripted(job, outcomes))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+    monkeypatch.setattr("splitbrain.harness.cli.night.machines_of", lambda options: machines)
+    return outcomes
+
+
+VALID, LOST, PANIC = ("valid", ""), ("invalid", "Lost"), ("crashed", "Panic")
+DOUBT, DEAD = ("unknown", "the checker gave up"), ("setup failed", "n1 ended by itself")
+
+
+def test_failures_are_grouped_and_each_cause_is_rerun_once(script, tmp_path, capsys):
+    script += [LOST, VALID, LOST, PANIC, VALID, LOST, PANIC, PANIC, PANIC, PANIC, DOUBT]
+    assert main([*HUNT, "--trials=5"]) == 1
+    assert [len(entry.runs) for entry in last(tmp_path).entries] == [4, 1, 1, 4, 1]
+    printed = capsys.readouterr().out
+    assert ": 3 failed (2 causes), 1 valid, 1 without a verdict." in printed
+    lost, panic = summarize(last(tmp_path)).failures
+    assert (lost.name, len(lost.trials), panic.name) == ("Lost", 2, "Panic")
+    assert lost.story.endswith("It repeated in 1 of 3 reruns.")
+    assert panic.story.endswith("It repeated in 3 of 3 reruns.")
+    assert "No verdict in 1 trial: the checker gave up" in printed
+    assert "trial 1, rerun 3:" in printed
+    assert "Faults that took effect: 10, " in printed
+
+
+def test_a_fault_that_never_took_effect_is_listed(capsys):
+    assert main([*HUNT, "--trials=1", "--nemesis=kill,pause:leader", "--moment=election"]) == 0
+    assert "Drawn, but never took effect: election; pause\n" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(("outcomes", "code"), [([VALID, DOUBT], 2), ([VALID, DOUBT, VALID], 0)])
+def test_a_hunt_passes_only_if_most_trials_have_a_verdict(script, outcomes, code):
+    script += outcomes
+    assert main([*HUNT, f"--trials={len(outcomes)}"]) == code
+
+
+def test_a_budget_that_is_too_short_for_a_trial_does_not_pass(capsys):
+    assert main([*HUNT, "--budget=1s"]) == 2
+    assert "nothing was tested" in capsys.readouterr().out
+
+
+def test_a_resumed_hunt_keeps_its_trials_and_draws_the_same_ones(script, tmp_path, capsys):
+    assert main([*HUNT, "--trials=4", "--store=whole"]) == 0
+    whole = record.read(record.nights(Path("whole"))[0])
+    script += [VALID, VALID, "Ctrl-C"]
+    assert main([*HUNT, "--trials=4"]) == 130
+    assert capsys.readouterr().err.endswith("continue it with splitbrain hunt --resume\n")
+    assert [entry.state for entry in last(tmp_path).entries] == ["done", "done", "interrupted"]
+    assert summarize(last(tmp_path)).outcomes == {"valid": 2}
+    assert main(["night", "--resume"]) == 64
+    assert main(["hunt", "--resume", "--nodes=3"]) == 64
+    assert main(["hunt", "--resume"]) == 0
+    assert [(one.command, one.outcomes) for one in last(tmp_path).entries] == [
+        (one.command, ["valid"]) for one in whole.entries
+    ]
+    assert main(["hunt", "--resume"]) == 64
+    assert main(["hunt", "--resume", "--budget=1h", "--trials=1"]) == 0
+    assert len(last(tmp_path).entries) == 5
+
+
+def test_a_stored_command_is_not_run_without_trust(script, capsys):
+    assert main([*HUNT, "--trials=1", "--agent=my-store"]) == 0
+    assert main(["hunt", "--resume", "--budget=1h", "--trials=1"]) == 64
+    assert "add --trust" in capsys.readouterr().err
+    assert main(["hunt", "--resume", "--budget=1h", "--trials=1", "--trust"]) == 0
+
+
+@pytest.mark.parametrize("wrong", ["--nemesis=kil", "--workload=st", "--setting=falt=x", "--budget=soon"])
+def test_wrong_usage_is_one_line_and_stores_nothing(wrong, capsys):
+    assert main([*HUNT, wrong]) == 64
+    assert len(capsys.readouterr().err.splitlines()) == 1
+    assert not Path("store").exists()
+
+
+def test_a_full_disk_keeps_the_finished_trials(tmp_path, monkeypatch, capsys):
+    free = [1 << 40, 1 << 40, 1 << 20]
+    monkeypatch.setattr("shutil.disk_usage", lambda path: SimpleNamespace(free=free.pop(0)))
+    assert main(HUNT) == 5
+    printed = capsys.readouterr()
+    assert "2 trials in" in printed.out
+    [message] = printed.err.splitlines()
+    assert "only 1 MB are free" in message
+    assert [entry.outcome for entry in last(tmp_path).entries] == ["valid", "valid", None]
+
+
+def test_settings_that_the_system_rejects_stop_the_hunt(script, capsys):
+    script += [VALID, DEAD]
+    assert main(["hunt", "--world=sim", "--workload=set", "--trials=9"]) == 5
+    assert "starts, but not with the settings of its search space: n1 ended" in capsys.readouterr().err
+
+
+def test_only_several_failed_starts_in_a_row_stop_the_hunt(script, tmp_path, capsys):
+    script += [VALID, DEAD, DEAD, DEAD, VALID, DEAD, DEAD, DEAD, DEAD]
+    assert main([*HUNT, "--trials=20"]) == 5
+    assert len(last(tmp_path).entries) == 9
+    assert "4 trials in a row did not start" in capsys.readouterr().err
+
+
+def test_the_stored_sample_opens_whole_and_is_extended(tmp_path):
+    directory = Path("store/nights/20260101T000000")
+    directory.mkdir(parents=True)
+    shutil.copy(SAMPLE, directory)
+    assert msgspec.to_builtins(store.read(SAMPLE, record.NightRecord)) == json.loads(SAMPLE.read_text())
+    before = summarize(last(tmp_path))
+    assert main(["hunt", "--resume", "--budget=1h", "--trials=1"]) == 1
+    after = summarize(last(tmp_path))
+    assert after.failures == before.failures
+    assert after.outcomes.total() == before.outcomes.total() + 1

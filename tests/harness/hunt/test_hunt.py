@@ -1,0 +1,71 @@
+"""`splitbrain hunt` with real worker processes."""
+
+import shlex
+import shutil
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness.cli import main
+from splitbrain.harness.index.hunt import summarize
+from splitbrain.harness.options import parsed, resolve
+from splitbrain.harness.store import read_test
+from tests.support.night_command import last
+
+SMALL = ["--world=sim", "--workload=register", "--nodes=3", "--time-limit=4", "--budget=1h", "--seed=1"]
+
+
+@pytest.fixture(autouse=True)
+def empty_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("signal.signal", lambda *_: None)
+
+
+def test_a_hunt_finds_a_planted_bug(tmp_path, capsys):
+    assert main(["hunt", *SMALL, "--trials=1", "--bug=MatchesOnSending"]) == 1
+    [cause] = summarize(last(tmp_path)).failures
+    printed = capsys.readouterr().out
+    assert f"FAILED: {cause.name}\n  In 1 trial" in printed
+    assert "It repeated in 1 of 1 rerun." in printed
+    run = Path("store", cause.run)
+    assert {"report.html", "history.jsonl", "scenario.json"} <= {path.name for path in run.iterdir()}
+    stored = read_test(run)
+    again = resolve.spec(parsed(shlex.split(cause.command)[2:]), stored.workload, stored.nemesis)
+    assert all(getattr(again, name) == getattr(stored, name) for name in again.__struct_fields__)
+    for page in ("index.html", "summary.md"):
+        assert cause.story in Path("store", page).read_text()
+
+
+def test_the_correct_agent_passes_the_same_trial_and_leaves_only_records(tmp_path):
+    assert main(["hunt", *SMALL, "--trials=1"]) == 0
+    night = last(tmp_path)
+    summary = summarize(night)
+    assert summary.outcomes == {"valid": 1}
+    assert summary.faults.total() > 0
+    for entry in night.entries:
+        [run] = entry.runs
+        assert {path.name for path in Path("store", run.folder).iterdir()} == {"test.json", "verdicts.json"}
+    page = Path("store/index.html").read_text()
+    assert "The only run was valid" in page
+    assert "What the hunt tried" in page
+
+
+def test_a_system_that_does_not_start_ends_the_hunt_with_its_own_message(tmp_path, capsys):
+    assert main(["hunt", "--system=memory", "--setting=fault=typo", "--jobs=1", "--budget=1h"]) == 5
+    assert len(last(tmp_path).entries) == 1
+    first, second = capsys.readouterr().err.splitlines()
+    assert first.startswith("splitbrain hunt: memory does not start: the memory system knows no fault 'typo'")
+    assert second.startswith("To try it alone: splitbrain test --system=memory")
+
+
+@pytest.mark.nightly
+@pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")
+def test_a_hunt_on_etcd(tmp_path):
+    """Debian's etcd has published bugs, so trials may fail. They must test something."""
+    if (missing := resolve.choose_world(parsed([]))) is not None:
+        pytest.skip(missing)
+    assert main(["hunt", "--system=etcd", "--budget=1h", "--trials=8", "--seed=1"]) in (0, 1, 3, 4)
+    summary = summarize(last(tmp_path))
+    assert summary.judged > summary.outcomes.total() / 2
+    assert summary.faults.total() >= 20
+    assert "a member saved a snapshot" not in summary.gaps["Never happened"]

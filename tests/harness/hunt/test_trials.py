@@ -1,0 +1,136 @@
+"""What a seed draws, and what it may draw from."""
+
+import shlex
+import sys
+from types import ModuleType
+
+import pytest
+
+from splitbrain.harness.hunt.space import explore
+from splitbrain.harness.hunt.trials import draw
+from splitbrain.harness.night.plan import PlanError, options_of
+from splitbrain.harness.options import parsed, resolve, validate, value
+from splitbrain.harness.systems.memory import Memory
+from splitbrain.harness.systems.search import SearchSpace, Setting
+from splitbrain.nemesis import beyond
+
+SIMULATED = ["--world=sim"]
+OWN = ["--world=memory", "--system=own_store:Store"]
+
+
+@pytest.fixture
+def declare(monkeypatch):
+    """Return a function that defines the adapter which `OWN` names."""
+
+    def define(**members):
+        module = ModuleType("own_store")
+        module.Store = type("Store", (Memory,), {"__module__": "own_store", **members})
+        monkeypatch.setitem(sys.modules, "own_store", module)
+
+    return define
+
+
+@pytest.fixture(scope="module")
+def trials():
+    space = explore(SIMULATED)
+    return [draw(space, seed) for seed in range(40)]
+
+
+def test_a_seed_describes_its_trial(trials):
+    assert draw(explore(SIMULATED), 7) == trials[7]
+
+
+def test_the_command_of_a_trial_is_an_ordinary_run(trials, tmp_path):
+    for trial in trials:
+        typed = parsed(shlex.split(shlex.join(trial.command))[2:])
+        validate.check(typed)
+        assert validate.unused_interval(typed) is None
+        planned = options_of(trial, tmp_path)
+        assert len({repr(resolve.spec(one, trial.workload, trial.nemesis)) for one in (typed, planned)}) == 1
+
+
+def test_seeds_vary_every_feature_and_stay_within_the_promises(trials, tmp_path):
+    options = [options_of(trial, tmp_path) for trial in trials]
+    for name in (
+        "workload",
+        "nemesis",
+        "nodes",
+        "concurrency",
+        "rate",
+        "interval",
+        "fault-duration",
+        "moment",
+    ):
+        assert len({value(one, name) for one in options}) > 1, name
+    assert len({tuple(value(one, "setting")) for one in options}) > 20
+    kinds = [{name.partition(":")[0] for name in trial.nemesis.split(",")} for trial in trials]
+    assert {"kill", "partition", "pause", "membership", "maintenance"} <= set().union(*kinds)
+    assert not set().union(*kinds) & beyond().keys()
+    assert max(map(len, kinds)) <= 5
+
+
+def test_given_options_are_fixed_even_at_their_usual_defaults(tmp_path):
+    fixed = {"workload": "set", "nemesis": "none", "nodes": 5, "concurrency": 10, "time-limit": 3.0}
+    words = [f"--{name}={given}" for name, given in fixed.items()]
+    space = explore([*SIMULATED, *words, "--setting=raft_trailing_logs=7"])
+    for seed in range(5):
+        options = options_of(draw(space, seed, "all"), tmp_path)
+        assert {name: value(options, name) for name in fixed} == fixed
+        assert [one for one in value(options, "setting") if "trailing" in one] == ["raft_trailing_logs=7"]
+
+
+def test_an_adapter_without_a_search_space_gets_workloads_and_faults(declare):
+    declare()
+    space = explore(OWN)
+    drawn = [draw(space, seed) for seed in range(10)]
+    assert len({trial.workload for trial in drawn}) > 2
+    assert len({trial.nemesis for trial in drawn}) > 2
+    assert "membership" in space.left_out
+
+
+def test_consul_does_not_inherit_the_settings_of_proconsul():
+    assert explore([*SIMULATED, "--system=consul"], is_local=False).settings == {}
+
+
+def test_faults_aim_at_the_line_that_an_operation_logs(declare):
+    space = SearchSpace(moments={"vacuum": "vacuum begins"})
+    declare(search_space=space, operations=("vacuum", "backup"), operate=lambda *_: None)
+    explored = explore(OWN)
+    drawn = [draw(explored, seed) for seed in range(30)]
+    aimed = [trial.nemesis for trial in drawn if "--moment=log:vacuum begins" in trial.options]
+    assert aimed
+    assert all(nemesis.endswith(":one,maintenance:vacuum") for nemesis in aimed)
+
+
+def test_an_optional_setting_has_the_name_that_this_version_accepts(declare):
+    settings = [Setting("new", ["1"], optional=True, aliases=["old"]), Setting("later", ["1"], optional=True)]
+    declare(
+        settings=None,
+        search_space=SearchSpace(settings),
+        missing=lambda self, options: "unknown flag" if set(options.extra) - {"old"} else None,
+    )
+    space = explore(OWN)
+    assert space.settings == {"old": ["1"]}
+    assert space.left_out["later"] == "this version does not have it"
+
+
+@pytest.mark.parametrize(
+    ("space", "message"),
+    [
+        (SearchSpace([Setting("falt", ["crash"])]), "memory has no setting 'falt'; there are fault"),
+        (SearchSpace([Setting("fault", "crash")]), "fault needs a list of values"),
+        (SearchSpace({"fault": ["crash"]}), "must be a list of Setting"),
+        (SearchSpace(nodes=[0]), "whole numbers of at least 1"),
+        (SearchSpace(moments={"vacuum": "x"}), "not among the adapter's `operations`"),
+        ({"fault": ["crash"]}, "must be a SearchSpace"),
+    ],
+)
+def test_a_mistake_in_a_search_space_is_one_error(declare, space, message):
+    declare(search_space=space)
+    with pytest.raises(PlanError, match=f"^the search space of memory: .*{message}"):
+        explore(OWN)
+
+
+def test_a_workload_that_is_not_promised_is_refused():
+    with pytest.raises(PlanError, match="promises nothing of kafka"):
+        explore([*SIMULATED, "--workload=set,kafka"])
