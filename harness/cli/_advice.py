@@ -61,7 +61,7 @@ def doubt_register(history: History) -> str | None:
     """
     ops = list(islice(history.ops, _SAMPLE_MAX))
     asked = [op.value for op in ops if op.type == "invoke" and op.f == "read"]
-    if any(isinstance(one, _LISTS) and one and isinstance(one[0], _LISTS) for one in asked):
+    if any(isinstance(one, list | tuple) and one and isinstance(one[0], _LISTS) for one in asked):
         return "its reads are lists of micro-operations: choose a --model, such as long-fork or rw-register"
     read = [op.value for op in ops if op.type == "ok" and op.f == "read" and op.value is not None]
     written = [op.value for op in ops if op.type == "invoke" and op.f == "write"]

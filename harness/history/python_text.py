@@ -58,7 +58,7 @@ def _parse(text: str) -> ast.expr:
 def _as_edn(node: ast.expr | None) -> str:
     match node:
         case ast.Constant(str(text)):
-            return json.dumps(text, ensure_ascii=False)
+            return json.dumps(text)  # escaped, so that the parsers see half of a surrogate pair and reject it
         case ast.Constant(int() | float() | None) | ast.UnaryOp(ast.USub(), ast.Constant(int() | float())):
             return _CONSTANTS.get(ast.unparse(node), ast.unparse(node))
         case ast.Attribute() if ast.unparse(node) in _CONSTANTS:

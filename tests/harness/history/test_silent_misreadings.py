@@ -117,3 +117,11 @@ def test_ok_beside_an_error_gets_a_warning(load, text):
     history = load(text)
     assert history.ops[1].type == "ok"
     assert "are ok but have an error" in str(history.warnings)
+
+
+@pytest.mark.parametrize(
+    ("cell", "value"),
+    [(r"{1: '\ud800'}", r"{1: '\ud800'}"), ("{1: 'é😀'}", {1: "é😀"}), (r"['\ud800']", r"['\ud800']")],
+)
+def test_half_of_a_surrogate_pair_in_a_cell_stays_text(cell, value):
+    assert csv_text.cell_value(cell, "place") == value

@@ -80,9 +80,10 @@ def test_a_harness_that_was_killed_has_stopped_and_healed_all_and_the_rest_is_re
 ) -> None:
     clean = [sys.executable, "-m", "splitbrain.harness.cli", "clean", "--machines"]
     if line == "open":  # it may be killed before it notes a host on which earlier tests have left files
-        subprocess.run(
-            lab.inside([*clean, f"--hosts={lab.config}"]), cwd=ROOT, capture_output=True, check=True
-        )
+        command = lab.inside([*clean, f"--hosts={lab.config}"])
+        done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+        # The exit code also says whether a Docker engine answered.
+        assert "ssh: looking at web1" in done.stdout and "clean: ssh" not in done.stderr, done.stderr
     theirs = "nft add table inet splitbrains; nohup sleep 999 >/dev/null 2>&1 & echo >/var/cache/theirs"
     lab.on("web1", theirs)
     command = lab.inside([sys.executable, "-c", HARNESS, str(tmp_path), str(lab.config)])
