@@ -60,6 +60,8 @@ __all__ = (
     "Renamable",
     "Replicated",
     "Revisioned",
+    "SearchSpace",
+    "Setting",
     "SetupError",
     "Sharing",
     "Source",
@@ -119,6 +121,7 @@ if TYPE_CHECKING:
     )
     from splitbrain.harness.systems.http import HttpClient
     from splitbrain.harness.systems.proconsul import Proconsul
+    from splitbrain.harness.systems.search import SearchSpace, Setting
     from splitbrain.harness.systems.streams import open_stream
     from splitbrain.harness.test import Checker, Client, Test, Workload
     from splitbrain.harness.verdict import Evidence, Verdict
@@ -143,6 +146,7 @@ else:
         ),
         "harness.systems.http": ("HttpClient",),
         "harness.systems.proconsul": ("Proconsul",),
+        "harness.systems.search": ("SearchSpace", "Setting"),
         "harness.systems.streams": ("open_stream",),
         "harness.test": ("Checker", "Client", "Test", "Workload"),
         "harness.verdict": ("Evidence", "Verdict"),

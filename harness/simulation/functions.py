@@ -26,6 +26,7 @@ FUNCTIONS: Mapping[str, tuple[str, ...]] = {
     "long-fork": ("txn",),
     "queue": ("enqueue", "dequeue"),
     "kafka": ("send", "poll", "commit", "resume", "drain"),
+    "revisions": ("write", "read", "compact", "watch", "poll"),
     "stack": ("push", "pop", "peek"),
     "priority-queue": ("insert", "delete-min", "peek"),
     "log": ("append", "read", "tail"),

@@ -18,6 +18,7 @@ from splitbrain.harness import execution
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Context, Operation
 from splitbrain.harness.history import NEMESIS, History, Op, Versioned
+from splitbrain.harness.options import parsed, resolve
 from splitbrain.harness.run.loop import Result
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.recorder import Unwritable
@@ -579,9 +580,10 @@ def test_a_run_that_a_second_ctrl_c_ended_says_how_to_judge_it(
 
     monkeypatch.setattr(execution, "run_in", cancelled)
     told = io.StringIO()
+    record = resolve.record(parsed(["--system=memory", "--world=memory"]), "register", "none")
     (bench.directory / "history.jsonl").write_text("{}\n")
     with pytest.raises(KeyboardInterrupt):
-        execution._drive(bench.test, bench.world, bench.directory, told, False)
+        execution._drive(record, bench.test, bench.world, bench.directory, told, False)
     assert f"so far, run: splitbrain check {bench.directory}\n" in told.getvalue()
 
 

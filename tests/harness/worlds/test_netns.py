@@ -412,7 +412,10 @@ def test_a_command_that_is_given_up_at_any_moment_leaves_nothing(tmp_path: Path)
             command.cancel()
             await asyncio.wait([command])
         count = "cat /proc/[0-9]*/comm | grep -c sleep"
-        assert (await cluster.run("n1", ["sh", "-c", count])).stdout == b"0\n"
+        # The last one has got SIGKILL, but may not have been scheduled to exit yet.
+        async with asyncio.timeout(30):
+            while (await cluster.run("n1", ["sh", "-c", count])).stdout != b"0\n":
+                pass
         assert len(os.listdir("/proc/self/fd")) == files
 
     with_cluster(tmp_path, 1, body)
