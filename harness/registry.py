@@ -3,7 +3,7 @@
 Rules
 -----
 1. Nothing is imported before it is asked for: an unused world may need libraries that are not there.
-2. A module of somebody's own is looked for in the current directory, too, and last in the
+2. A user's module is looked for in the current directory, too, and last in the
    directories of `also_searching`.
 3. What is found has everything that its protocol names, or it is not found: a method that was forgotten must
    not show in the middle of a run.

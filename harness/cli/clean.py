@@ -50,7 +50,7 @@ def _clean(options: argparse.Namespace) -> int:
     for directory in runs(options.store):  # the newest first
         test = directory.parent.name
         seen[test] = seen.get(test, 0) + 1
-        if seen[test] > options.keep and not file_locks.held(directory / LOCK):  # somebody is at it
+        if seen[test] > options.keep and not file_locks.held(directory / LOCK):  # else it is still running
             shutil.rmtree(directory)
             say(f"deleted {directory}")
     for folder in [options.store, *options.store.iterdir()]:

@@ -4,7 +4,7 @@ Rules
 -----
 1. A client never guesses. A timeout or a lost connection is `info`; only `Refused` is `fail`.
 2. After an `info`, and where an answer stays away for longer than `interpreter.PATIENCE`, a thread goes on
-   with a new client as process + concurrency: while a fault lasts, there is always somebody who tries.
+   with a new client as process + concurrency: while a fault lasts, some client is always trying.
    Threads do not move: thread t talks to nodes[t mod n], always. A node without a thread gets one for the
    final operations.
 3. A client that cannot be opened gives `fail`: nothing was sent.
@@ -27,7 +27,7 @@ Theory of operation
     close      clients are closed, the world is taken down; logs are in its folder
 
 A world that looks inside, or a follower of what clients see, may find a promise broken: everything stops
-then, as it is, for whoever wants to look at it (`inspect`), and nothing but the close follows.
+then, as it is, so that the user can inspect it (`inspect`), and nothing but the close follows.
 
 Whatever ends the main phase early (Ctrl-C, a fault that was not injected, a bug in a generator), the heal
 follows; only a second Ctrl-C skips it, and the world is taken down even then.
@@ -93,7 +93,7 @@ class Observer(Protocol):
 
 
 Inspect = Callable[[str, Cluster], Coroutine[Any, Any, None]]
-"""Looks at a cluster that broke a promise just now, told in words; Ctrl-C cancels it."""
+"""Looks at a cluster that broke a promise just now, given the violation's message; Ctrl-C cancels it."""
 
 
 async def run(
@@ -213,7 +213,7 @@ class _Run:
         self.observer.phase(phase)
 
     async def _inspect(self, cluster: Cluster) -> None:
-        """Leave everything as it is while somebody looks at it, if a promise was broken."""
+        """Leave everything as it is while the user inspects it, if a promise was broken."""
         broken = next((problem for problem in self.problems if problem.kind == "violation"), None)
         if broken is None or self.inspect is None:
             return
@@ -311,7 +311,7 @@ class _Run:
         try:
             loop.add_signal_handler(signal.SIGINT, interrupt)
         except (ValueError, RuntimeError, NotImplementedError):
-            yield  # not the main thread, or a loop without signals: whoever made it deals with Ctrl-C
+            yield  # not the main thread, or a loop without signals: the caller handles Ctrl-C
             return
         try:
             yield

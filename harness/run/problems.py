@@ -24,7 +24,7 @@ class Problem:
     harness: a bug in a client, generator or nemesis · store: there was no room to record the rest ·
     no-success: a function was tried and never succeeded, or the final operations of a node did not ·
     recovery: it did not serve again after the heal ·
-    interrupted: somebody pressed Ctrl-C (what was recorded is judged as it is)."""
+    interrupted: the user pressed Ctrl-C (what was recorded is judged as it is)."""
     message: str
     at: float | None = None
     """When an agent first crashed in this way, in seconds since the first operation."""
