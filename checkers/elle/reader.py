@@ -177,7 +177,9 @@ def _transactions(path: Path, tape: Tape) -> Transactions | None:
     events = int(tape.used[_scan.EVENTS])
     sorts = bool((np.diff(tape.time[:events]) < 0).any())
     if sorts:
-        order = by_time(tape.time[:events], tape.process[:events], tape.type[:events])
+        # Ties go to the process that appears first in the file, as in the general reader.
+        _, appearance, owner = np.unique(tape.process[:events], return_index=True, return_inverse=True)
+        order = by_time(tape.time[:events], appearance[owner], tape.type[:events])
         if not len(order) or (tape.time[:events] < 0).any():
             return None
         columns = ("type", "process", "f", "time", "micro", "counts", "offset")

@@ -107,6 +107,19 @@ def test_the_scanner_reads_what_the_general_reader_reads(
     assert told(reader.read(file)) == told(from_history(formats.read(file)))
 
 
+@settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@given(found=events(), step=st.integers(10, 60))
+def test_both_readers_order_events_with_equal_times_alike(tmp_path, found, step):
+    """Logs of clients with a coarse clock, joined end to end, the highest process first."""
+    coarse = [{**event, "time": event["time"] // step} for event in found]
+    joined = sorted(coarse, key=lambda event: str(event["process"]), reverse=True)
+    file = tmp_path / "history.jsonl"
+    file.write_text(FORMATS[file.name]([event | {"index": at} for at, event in enumerate(joined)]))
+    scanned = reader._scan(file)
+    assert scanned is not None
+    assert told(scanned) == told(from_history(formats.read(file)))
+
+
 OTHERS = {
     "vague": [["r", "x", [9]]],
     "product": 7,
