@@ -1,7 +1,9 @@
-"""Systems under test: how to start, reach and understand each, and what it promises.
+"""The interface between the harness and a system under test.
 
-A system is one file here, or any class named on the command line as `--system=module:Class`.
-Nothing else in the harness knows a system by name.
+An adapter is a class that implements `System`: it starts the nodes, opens clients, and declares the system's
+promises. The built-in adapters are in this package; any other is named as `--system=module:Class`. An adapter
+gains further faults and checks by also having the methods of `Reconfigurable`, `Renamable`, `Maintainable` or
+`Replicated`.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from typing import TYPE_CHECKING, Literal, Protocol, runtime_checkable
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.worlds import DEFAULT_PACKAGES, Cluster, Link, SetupError, Shape
 
-if TYPE_CHECKING:  # a client may live on a host that has nothing but Python: histories need more
+if TYPE_CHECKING:  # clients import this module on hosts that have only the standard library
     from splitbrain.harness.history import Versioned
 
 Reads = Literal["consistent", "default", "stale"]
@@ -31,57 +33,63 @@ ABILITIES: Mapping[str, str] = {
     "identity": "rename and move its servers (splitbrain.Renamable)",
     "operations": "perform maintenance operations (splitbrain.Operated)",
 }
-"""What an adapter may know how to do, for a nemesis to ask of it."""
+"""The optional abilities of an adapter that a nemesis can require, each with a description for error
+messages."""
 
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """What the command line says about a run."""
+    """The options of a run that concern the system under test. The harness passes them to the adapter's
+    methods."""
 
     nodes: tuple[str, ...]
+    """The names of all nodes: "n1", "n2", and so on."""
     servers: int
-    """How many of the nodes are servers: the first ones. The rest are client agents, if there are such."""
+    """The number of servers in each datacenter. They are its first nodes; the other nodes are client
+    agents."""
     reads: Reads = "consistent"
+    """The read mode that clients should use (`--reads`)."""
     agent: Sequence[str] | None = None
-    """The program to run instead of the system's own (another version)."""
+    """The command that replaces the system's default program (`--agent`), for example to run another
+    version."""
     bug: str = ""
-    """What the system is to have wrong, of its `System.bugs`."""
+    """The name of the bug to plant, from `System.bugs`; empty for none."""
     extra: Mapping[str, str] | None = None
-    """Settings of the system's own (`--setting=NAME=VALUE`), of those that `System.settings` allows."""
+    """The system's own settings (`--setting=NAME=VALUE`). `System.settings` lists the valid names."""
     upgrade_to: Sequence[str] = ()
-    """What nodes go over to while the run goes on, and back: a command in place of `agent`, and settings like
-    "name=value" on top of `extra`."""
+    """The changes that an upgrade makes to a node (`--upgrade-to`): a command that replaces `agent`, and
+    "name=value" settings that override `extra`."""
     adopted: bool = False
-    """Whether somebody else has set the system up: of the adapter neither `install` nor `start` nor `form` is
-    used, and what it promises may depend on no setting that it would have made."""
+    """Whether the system was already running before the run. If so, the harness does not call `install`,
+    `start` or `form`, and the promises must not depend on a setting that those methods would make."""
     datacenters: int = 1
-    """They come one after the other in `nodes`, and each has as many nodes, and as many servers."""
+    """The number of datacenters. They have equal sizes, and `nodes` lists them one after another."""
     wan_latency: float = 0.0
-    """Milliseconds that a packet takes from one to another, beyond what it takes anyway."""
+    """The extra one-way latency between datacenters, in milliseconds."""
 
     def datacenter(self, node: str) -> str:
-        """dc1, dc2, ..."""
+        """Return the name of the node's datacenter: "dc1", "dc2", and so on."""
         return f"dc{self.nodes.index(node) * self.datacenters // len(self.nodes) + 1}"
 
     def home(self, node: str) -> Options:
-        """Those of the node's datacenter, as if there were no other."""
+        """Return these options restricted to the node's datacenter."""
         return next(one for one in self.apart() if node in one.nodes)
 
     def apart(self) -> Sequence[Options]:
-        """The same for each datacenter alone."""
+        """Return one `Options` for each datacenter, with only that datacenter's nodes."""
         size = len(self.nodes) // self.datacenters
         parts = [self.nodes[start : start + size] for start in range(0, len(self.nodes), size)]
         return [replace(self, nodes=part, datacenters=1) for part in parts]
 
     def upgraded(self) -> Options:
-        """Those of a node that has gone over."""
+        """Return the options of an upgraded node: `upgrade_to` applied to `agent` and `extra`."""
         settings = [one for one in self.upgrade_to if is_setting(one)]
         programs = [shlex.split(one) for one in self.upgrade_to if not is_setting(one)]
         extra = {**(self.extra or {}), **dict(one.split("=", 1) for one in settings)}
         return replace(self, agent=programs[-1] if programs else self.agent, extra=extra)
 
     def distances(self) -> dict[Link, Shape]:
-        """How links are while nothing is done to them, where they are not ordinary."""
+        """Return the latency of each link between two datacenters; empty if `wan_latency` is 0."""
         if not self.wan_latency:
             return {}
         shape = Shape(latency_ms=self.wan_latency)
@@ -93,12 +101,12 @@ class Options:
 
 
 def is_setting(text: str) -> bool:
-    """Whether it is one of the system's, like "name=value", and no command."""
+    """Return whether the text is a setting of the form "name=value", as opposed to a command."""
     return re.match(r"[\w.-]+=", text) is not None
 
 
 def unknown_setting(system: System, setting: str) -> str | None:
-    """Why the system cannot have this one, like "name=value"; None if it can."""
+    """Return an error message if the system does not accept the name in "name=value", and otherwise None."""
     name = setting.partition("=")[0]
     if system.settings is None or name in system.settings:
         return None
@@ -109,7 +117,7 @@ def unknown_setting(system: System, setting: str) -> str | None:
 
 
 def unknown_bug(system: System, bug: str) -> str | None:
-    """Why the system cannot have this one; None if it can."""
+    """Return an error message if the system has no plantable bug of this name, and otherwise None."""
     known = system.bugs()
     if bug in known:
         return None
@@ -121,25 +129,28 @@ def unknown_bug(system: System, bug: str) -> str | None:
 
 @dataclass(frozen=True, slots=True)
 class MembershipBounds:
-    """What a system's membership protocol promises, in seconds, from its own parameters.
-
-    `formula` says in words how each was derived."""
+    """The time bounds of a gossip membership protocol, in seconds, derived from its parameters."""
 
     detect: float
-    """After a node dies, every live node in its connected component sees it failed within this."""
+    """The longest time from a node's death until every live node that could reach it sees it as failed."""
     converge: float
-    """After the last fault heals, every live node sees every live node alive within this."""
+    """The longest time from the last heal until every live node sees every live node as alive."""
     formula: str
+    """The derivation of the bounds, in words, for the report."""
     spread: float = 0.0
-    """An event reaches every node within this, unless something breaks."""
+    """The longest time that an event needs to reach every node while there is no fault."""
     discover: float = 0.0
-    """Once nothing changes any more, clients find the instances of services that run, and no others, within
-    this."""
+    """The longest time from the last change until clients discover exactly the running service instances."""
 
 
 @dataclass(frozen=True, slots=True)
 class Exemption:
-    """A fault after which a system's documentation permits the loss of acknowledged writes."""
+    """A fault after which a system's documentation permits the loss of acknowledged writes.
+
+    It limits a promise through `Promise.unless`:
+
+        Promise("Writes are durable", unless=(Exemption("power cut", "Manual: fsync=off"),))
+    """
 
     after: Literal["crash", "power cut"]
     """A crash ends a node's processes. A power cut is a crash that also discards unsynced writes."""
@@ -165,24 +176,27 @@ class Exemption:
 
 @dataclass(frozen=True, slots=True)
 class Promise:
-    """What a system promises of one workload."""
+    """The guarantee that a system gives for one workload. It selects the checks, and the report quotes it.
+
+    Promise("Single keys are linearizable", source="Manual: Consistency", model="linearizable")
+    """
 
     sentence: str
-    """In words, as the report shows it."""
+    """The guarantee in one sentence, for the report."""
     source: str = ""
-    """Who says so: the system's documentation, a paper."""
+    """The document that gives the guarantee, such as a page of the system's manual."""
     model: str | None = None
-    """The consistency model that is promised and judged; None for the workload's own, the strictest. Of
-    registers and sets "linearizable" or "consistent-prefix" (reads may be stale); of transactions a name in
-    docs/transactions.md, as "snapshot-isolation"."""
+    """The consistency model to check; None for the workload's strictest. Registers and sets accept
+    "linearizable" and "consistent-prefix" (reads may be stale). Transactions accept the models of
+    docs/transactions.md, such as "snapshot-isolation"."""
     staleness: float | None = None
-    """Seconds that a read may be behind, at most, where reads may be stale; None: any number. Sets and
-    counters apply it only after the last write."""
+    """The greatest age of a stale read, in seconds; None for no limit. Sets and counters apply the limit only
+    after the last write."""
     given: bool = True
-    """Whether the system itself gives it. If not, users rely on it all the same, and it is judged for them:
-    what breaks it is `allowed`."""
+    """Whether the system really gives this guarantee. False marks one that users only assume: it is still
+    checked, but a violation is `allowed`, not `invalid`."""
     totally_available: bool = False
-    """Whether every node also promises to serve while it is cut off."""
+    """Whether every node must keep serving while it is cut off from the others."""
     unless: tuple[Exemption, ...] = ()
     """Faults that end the promise. A violation is `allowed` if it follows such a fault in the history."""
     durable_reads: bool = True
@@ -196,241 +210,301 @@ class Promise:
 
     @property
     def fresh(self) -> bool:
-        """Whether no read of a register or a set may be stale."""
+        """Whether the model forbids stale reads of registers and sets."""
         return self.model in (None, "linearizable")
 
     def __str__(self) -> str:
-        said = f"{self.sentence.removesuffix('.')} ({self.source})." if self.source else self.sentence
+        text = f"{self.sentence.removesuffix('.')} ({self.source})." if self.source else self.sentence
         if self.unless:
-            said += f" Not promised after {' or '.join(map(str, self.unless))}."
-        return said if self.given else f"Not promised, though many rely on it: {said}"
+            text += f" Not promised after {' or '.join(map(str, self.unless))}."
+        return text if self.given else f"Not promised, though many rely on it: {text}"
 
 
 class System(Protocol):
-    """A system under test. A class that inherits from this one has the defaults of what it leaves out."""
+    """An adapter for a system under test.
+
+    Subclass it, set `name`, and implement `promises`, `start` and `recovery_bound`. Most workloads also need
+    `kv`. The other members have defaults.
+
+    A run calls `install` and `start` for each node, then `form` and `await_ready`. After a fault has killed a
+    node, it calls `start` again. The methods reach the nodes only through `cluster`, so one adapter works in
+    every world. An optional attribute `search_space` (a `SearchSpace`) configures `splitbrain hunt`.
+    """
 
     name: str
+    """The system's name in reports and in the store."""
     datacenters_max: int = 1
-    """Where it can have several, each has keys of its own, and clients of every node reach them all: a key
-    like "dc2/x" is at home in the second, and every other one in the first."""
+    """The most datacenters that the system supports. Each datacenter has its own keys, and every client
+    reaches all of them: "dc2/x" belongs to the second datacenter, and a key without such a prefix to the
+    first."""
     settings: Sequence[str] | None = ()
-    """The names that `--setting` and `--upgrade-to` may set, and `start` finds in `options.extra`; None: the
-    system itself says what it knows."""
+    """The names that `--setting` and `--upgrade-to` accept; `start` finds their values in `options.extra`.
+    None accepts every name, and leaves validation to `missing` or to the system."""
     packages: tuple[str, ...] = DEFAULT_PACKAGES
     """Import names of the Python packages that the system's agent needs on a node. Worlds whose nodes have
     their own file system send these, with their dependencies."""
 
     @abstractmethod
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        """What it promises under these options, by the workload's name.
+        """Return the system's promise for each workload that it supports, by the workload's name.
 
-        A workload that is not listed is skipped aloud, or refused if the command line names it.
+        The harness skips an unlisted workload and reports that, or refuses to run if the user named it.
         """
         ...
 
     def missing(self, options: Options) -> str | None:
-        """What is not installed on this machine and how to get it, or None, as by default. Asked where nodes
-        have this machine's programs."""
+        """Return why the system cannot run on this machine with these options, and the remedy; None if it
+        can.
+
+        Check installed programs and settings here. The harness calls it before a run, in worlds whose nodes
+        use this machine's programs. The default returns None.
+        """
         return None
 
     def knobs(self, random: Random) -> Mapping[str, str]:
-        """Settings of its own that a sweep varies, so that what is rare comes often; {}, as by default, if
-        there are none."""
+        """Draw settings for one seed of a sweep, such as small thresholds that make rare work frequent.
+
+        The default draws none.
+        """
         return {}
 
     def bugs(self) -> Mapping[str, str]:
-        """Known bugs that `start` can put into it (`options.bug`): each in a sentence, by its name. None by
-        default."""
+        """Return the bugs that `start` can plant (`options.bug`): a one-sentence description by name.
+
+        The default has none.
+        """
         return {}
 
     def files(self, record: str) -> Sequence[str]:
-        """Which files have such records ("log"), as patterns under a node's `data`: a nemesis lets one of
-        them rot. By default any file."""
+        """Return glob patterns, relative to a node's `data` directory, for the files that hold a kind of
+        record.
+
+        `record` is a name such as "log". Disk faults corrupt a matching file. The default matches every file.
+        """
         return ("**",)
 
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
-        """Prepare the node, once, before anything is started: configuration that the system itself changes
-        later, an empty database. Nothing by default."""
+        """Prepare a node once, before any node starts. The default does nothing.
+
+        Write here whatever the system later changes itself, such as an empty database or a configuration
+        file.
+        """
         return
 
     @abstractmethod
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        """Start the node's agent, for the first time or again over its data."""
+        """Start the node's process with `cluster.start`, either for the first time or over its existing
+        data."""
         ...
 
     async def form(self, cluster: Cluster, options: Options) -> None:
-        """Make a cluster of the nodes, once, after all have been started. Nothing by default."""
+        """Join the started nodes into a cluster. It is called once, and the default does nothing."""
         return
 
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
-        """Return once the whole cluster is ready; SetupError, with the end of a log, if it is not.
+        """Wait until the cluster is ready. Raises SetupError, with the end of a node's log, after `timeout`
+        seconds.
 
-        By default once it has settled. (After that every node has to answer a client, whatever is said here.)
-        `await_nodes` is for adapters that know when a single node is ready.
+        The default waits for `settled`. If readiness can be tested for each node, override this with
+        `await_nodes`. Either way, the harness then also waits until every node has served a client.
         """
 
-        async def not_ready(node: str) -> str:
+        async def why_not_ready(node: str) -> str:
             return "" if await has_settled(self, cluster, options) else f"{self.name} has not settled"
 
-        await await_nodes(cluster, timeout, not_ready)
+        await await_nodes(cluster, timeout, why_not_ready)
 
     async def version(self, cluster: Cluster, options: Options) -> str:
-        """The version that runs, as the system itself tells it; "", as by default, if it tells none.
+        """Return the version that the running system reports, or "" (the default) if it reports none.
 
-        Asked once, when the cluster is ready; it may raise what `leader` may.
+        It is called once, when the cluster is ready. It may raise the same exceptions as `leader`.
         """
         return ""
 
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
-        """The node that a majority of those that answer call leader, if any; none by default.
+        """Return the current leader, or None (the default) if there is none. Faults use it to pick their
+        target.
 
-        Asked while nodes are cut off, dead or paused. Nobody is known to lead where it raises `Refused`,
-        `Indeterminate` or OSError, or takes longer than `LEADER_SECONDS`. The harness asks by `who_leads`.
+        If the nodes disagree, prefer the leader that a majority of the responding nodes names. It is called
+        while nodes are cut off, dead or paused. The leader counts as unknown if it raises `Refused`,
+        `Indeterminate` or OSError, or takes longer than `LEADER_SECONDS`.
         """
         return None
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> KV:
-        """Open a client. Raises Refused if the node does not take connections.
+        """Open a client that is connected to the node. Raises `Refused` if the node accepts no connection.
 
-        By default there are none: SetupError.
+        The default raises SetupError, for systems without a key-value interface.
         """
         raise SetupError(f"{self.name} has no key-value interface: it needs a --workload of its own")
 
     async def members(self, cluster: Cluster, options: Options, node: str) -> dict[str, str]:
-        """Each member's status as this node sees it: "alive", "suspect", "failed" or "left".
+        """Return this node's view of each member's status: "alive", "suspect", "failed" or "left".
 
-        By default there is no membership: SetupError.
+        The default raises SetupError, for systems without gossip membership.
         """
         raise SetupError(f"{self.name} has no gossip membership")
 
     def membership_bounds(self, options: Options) -> MembershipBounds | None:
-        """None, as by default, if it has no gossip membership."""
+        """Return the time bounds of the system's gossip membership, or None (the default) if it has none."""
         return None
 
     def fault_seconds(self, options: Options) -> float:
-        """How long each fault should last at least, if the time limit allows it, for those it spares to go on
-        without those it hit, and to be tested. By default long enough for an election of 1 to 2 s."""
+        """Return how many seconds the unaffected nodes need to fail over and serve some requests.
+
+        Each fault lasts at least this long if the time limit allows it. The default, 4, suits an election
+        that takes 1 to 2 seconds.
+        """
         return 4.0
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
-        """Whether nothing is left of the faults that the system gets rid of by itself: there is one master,
-        and whoever else took itself for it knows better. Asked again and again until it is so.
+        """Return whether the system has finished recovering: for example, every deposed leader has stepped
+        down.
 
-        True, as by default, where every node serves again only once that is done.
+        The harness polls it after the last heal, before the final reads. The default returns True, which is
+        right if a node serves clients only after it has recovered.
         """
         return True
 
     @abstractmethod
     def recovery_bound(self, options: Options) -> float:
-        """Seconds after the last heal within which operations must succeed on every node again."""
+        """Return the seconds after the last heal within which operations must succeed on every node again."""
         ...
 
 
 async def has_settled(system: System, cluster: Cluster, options: Options) -> bool:
-    """What `settled` says. Raises SetupError if it is no coroutine, and whatever it raises."""
-    answer = system.settled(cluster, options)
-    if not inspect.isawaitable(answer):
+    """Return the result of `system.settled`. Raises SetupError if that method is not `async def`."""
+    result = system.settled(cluster, options)
+    if not inspect.isawaitable(result):
         raise SetupError("the system's `settled` is not `async def`")
-    return await answer
+    return await result
 
 
 @runtime_checkable
 class RejectsProbes(Protocol):
-    """A system whose healthy nodes may answer the workload's probe with an error."""
+    """An optional interface of a `System` whose healthy nodes may respond to the workload's probe with an
+    error."""
 
     def is_serving_despite(self, error: str, *, starting_for: float = 0.0) -> bool:
-        """Whether a node that answers the probe with this error counts as serving.
+        """Return whether a node that responds to the probe with this error counts as serving.
 
-        `starting_for`: the seconds that the start of the run has waited for the node; 0 after faults.
+        `starting_for` is how many seconds the start of the run has waited for the node. It is 0 after faults.
         """
         ...
 
 
 @runtime_checkable
 class Reconfigurable(Protocol):
-    """A `System` whose servers may be replaced while it runs: the nemesis `membership` does it.
+    """An optional interface of a `System` whose servers can be replaced while it runs.
 
-    Each may raise `Refused` or `Indeterminate`.
+    It enables the `membership` nemesis. Every method may raise `Refused` or `Indeterminate`.
     """
 
     async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
-        """The node does not run, and will not come back: empty its disk, and have the others forget it if
-        they do not by themselves. `start` begins a new one in its place."""
+        """Remove a stopped node from the cluster, and wipe its data. The next `start` must add it as a new
+        member."""
         ...
 
     async def is_whole(self, cluster: Cluster, options: Options) -> bool:
-        """Whether every server is a full member now, whoever was replaced last among them."""
+        """Return whether every server is a full member, including the most recent replacement.
+
+        The nemesis replaces a server only while this is true, so that at most one disk is missing at a time.
+        """
         ...
 
     async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
-        """Make it the leader; whether it is."""
+        """Try to transfer leadership to the node, and return whether it became the leader."""
         ...
 
 
 @runtime_checkable
 class Renamable(Reconfigurable, Protocol):
-    """A `Reconfigurable` system whose servers have names and identities, which may get into other hands.
-    What changes them counts from the node's next start on."""
+    """A `Reconfigurable` system whose servers have names and identities that are independent of their
+    addresses.
+
+    It enables the `rename`, `move` and `clone` changes of the `membership` nemesis. Each change takes effect
+    at the node's next start.
+    """
 
     def rename(self, node: str) -> None:
-        """It has another name."""
+        """Give the node a new name."""
         ...
 
     def exchange(self, node: str, other: str) -> None:
-        """They have each other's disks, and so names."""
+        """Record that the two nodes have swapped their disks, and therefore their names."""
         ...
 
     async def impersonate(self, cluster: Cluster, options: Options, node: str, other: str) -> None:
-        """The node takes itself for the other one, until it is replaced (`forget`)."""
+        """Give `node` the identity of `other`, until `forget` is called for `node`."""
         ...
 
 
 @runtime_checkable
-class Operated(Protocol):
-    """A `System` with work that its operators do while it serves: the nemesis `maintenance` does it."""
+class Maintainable(Protocol):
+    """An optional interface of a `System` on which operators perform maintenance while it serves.
+
+    It enables the `maintenance` nemesis.
+    """
 
     operations: Sequence[str]
-    """Their names: "compaction", "snapshot", "key rotation", "reload", ..."""
+    """The names of the operations, such as "compaction", "snapshot" or "reload"."""
 
     async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
-        """Do it to the node, which runs. `Refused`, `Indeterminate` and OSError are told by the history."""
+        """Perform one of `operations` on a running node. Other faults may hit the cluster meanwhile.
+
+        The history records `Refused`, `Indeterminate` and OSError as a refusal; they do not fail the run.
+        """
         ...
+
+
+Operated = Maintainable
+"""Another name for `Maintainable`."""
 
 
 @runtime_checkable
 class Replicated(Protocol):
-    """A `System` whose nodes can each be asked for their own copy of everything, to compare them."""
+    """An optional interface of a `System` whose nodes can each return their local copy of the data.
+
+    At the end of a run, the copies must become equal within `recovery_bound`, or the run fails.
+    """
 
     def replicas(self, options: Options) -> Sequence[str]:
-        """The nodes that have one."""
+        """Return the nodes that hold a copy."""
         ...
 
     async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
-        """All keys that this node has, with values and versions, asked of nobody else. The version is 0 where
-        the system tells none. Raises `Refused` or `Indeterminate`."""
+        """Return all of the node's keys with their values and versions, read without consulting another node.
+
+        Use version 0 if the system has no versions. Raises `Refused` or `Indeterminate`.
+        """
         ...
 
 
 LEADER_SECONDS = 2.0
-"""That a system may take to say who leads: faults are short, and who is asked again may know."""
+"""The timeout of `System.leader`. It is short because faults are short, and a retry may succeed."""
 
 
 async def who_leads(system: System, cluster: Cluster, options: Options) -> str | None:
-    """The leader, if the system says in time that there is one. Raises nothing but bugs of the adapter."""
+    """Return the system's leader, or None if there is none or the lookup fails or times out.
+
+    Only an exception that indicates a bug in the adapter is passed on.
+    """
     try:
         async with asyncio.timeout(LEADER_SECONDS):
             return await system.leader(cluster, options)
-    except (Refused, Indeterminate, OSError):  # TimeoutError is one
+    except (Refused, Indeterminate, OSError):  # TimeoutError is an OSError
         return None
 
 
 async def await_nodes(
     cluster: Cluster, timeout: float, not_ready: Callable[[str], Awaitable[str]], *, poll: float = 0.05
 ) -> None:
-    """Return once every node is ready. Raises SetupError, with the end of its log, for one that is not.
+    """Wait until every node is ready, polling `not_ready(node)` every `poll` seconds.
 
-    `not_ready(node)`: why it is not, or ""; what it raises of `Refused`, `Indeterminate`, OSError and
-    TimeoutError (or takes longer than 2 s) is a reason, too. Asked again every `poll` seconds.
+    `not_ready` returns the reason why the node is not ready, or "" if it is. The node is also not ready if
+    the call raises `Refused`, `Indeterminate` or OSError, or takes longer than 2 seconds.
+
+    Raises SetupError, with the end of its log, if a node exits or is not ready after `timeout` seconds.
     """
     waiting = dict.fromkeys(cluster.nodes, "it does not answer")
 
@@ -442,7 +516,7 @@ async def await_nodes(
             try:
                 async with asyncio.timeout(2):
                     waiting[node] = await not_ready(node)
-            except (Refused, Indeterminate, OSError) as error:  # TimeoutError is one
+            except (Refused, Indeterminate, OSError) as error:  # TimeoutError is an OSError
                 waiting[node] = str(error) or "it does not answer"
             if not waiting[node]:
                 del waiting[node]
@@ -454,23 +528,23 @@ async def await_nodes(
         async with asyncio.timeout(timeout):
             await asyncio.gather(*tasks)
     except TimeoutError:
-        if not waiting:  # the last became ready as the time ended
+        if not waiting:  # the last node became ready just at the deadline
             return
         node, why = next(iter(waiting.items()))
         raise SetupError(
             f"{node} did not become ready within {timeout:.0f} s: {why}\n{tail_of_log(cluster, node)}"
         ) from None
     finally:
-        for task in tasks:  # where one node is given up, nobody asks the others any more
+        for task in tasks:  # after one node has failed, stop polling the others
             task.cancel()
 
 
 _LOG_LINE_MAX = 400
-"""Characters. A line of a structured log can fill a terminal."""
+"""The characters shown of each log line. One line of a structured log can fill a terminal."""
 
 
 def tail_of_log(cluster: Cluster, node: str, lines: int = 15) -> str:
-    """The end of a node's log, for an error message."""
+    """Return the last lines of a node's log, formatted for an error message."""
     try:
         text = cluster.log(node).read_text(errors="replace")
     except OSError as error:

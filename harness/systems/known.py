@@ -1,6 +1,7 @@
-"""What is known of a system: a weakness that runs should show, or a promise that they should see kept.
+"""Known results of a system: published weaknesses that a run should show, and promises that it should
+confirm.
 
-Each adapter lists its own, as `KNOWN`, and `splitbrain survey` tries them all.
+Each adapter lists its known results as `KNOWN`, and `splitbrain survey` runs them all.
 """
 
 from __future__ import annotations
@@ -34,24 +35,25 @@ class Known:
     run: str
     """Command line options, without `--system`."""
     expected: Literal["valid", "allowed", "invalid"]
-    """The outcome: `valid` of every run, the others of at least one."""
+    """The expected outcome. Every run must be `valid`; for the other two, one matching run is enough."""
     source: str
     """A URL, or the title of a page in the system's documentation."""
     shown: str = ""
-    """Text in the evidence that tells this weakness from others."""
+    """A text in the evidence that distinguishes this weakness from others."""
     short: bool = False
-    """Whether it is quick and reliable enough to run on every change."""
+    """Whether the run is quick and reliable enough for every change."""
 
     def matches(self, results: _Results) -> bool:
-        """Whether a run shows this result."""
-        said = [results.summary, *(one.summary for verdict in results.verdicts for one in verdict.evidence)]
-        return results.outcome == self.expected and any(self.shown.lower() in one.lower() for one in said)
+        """Return whether a run's results show this known result."""
+        texts = [results.summary, *(one.summary for verdict in results.verdicts for one in verdict.evidence)]
+        return results.outcome == self.expected and any(self.shown.lower() in one.lower() for one in texts)
 
 
 def lacking(programs: Mapping[str, str], packages: Mapping[str, str]) -> str | None:
-    """What of this is not here, and how to get it; None if all is.
+    """Return how to install the first missing dependency, or None if all are installed.
 
-    `programs`: each with its Debian package. `packages`: modules of Python's, each with its name on PyPI.
+    `programs` maps each program to its Debian package, and `packages` maps each Python module to its PyPI
+    name.
     """
     for program, package in programs.items():
         if shutil.which(program) is None:

@@ -1,4 +1,4 @@
-"""How a system's log lines tell what its nodes did, for the report's picture of the protocol."""
+"""Patterns that extract protocol events from a system's logs, for the report's protocol diagram."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class LogPatterns:
-    """One pattern per kind of event; None for those that the system does not log."""
+    """One regular expression for each kind of event; None if the system does not log that kind."""
 
     role: re.Pattern[str]
     """A server changes its role. The groups are the role and the term."""

@@ -1,7 +1,7 @@
 """The search space that an adapter may declare for `splitbrain hunt`.
 
-It comes from the system's documentation, and holds only configurations under which the system's promises
-stand. It has no fault schedules. Operators' actions are declared by `Operated` and `Reconfigurable`.
+It comes from the system's documentation, and holds only configurations under which the system keeps its
+promises. It has no fault schedules. `Maintainable` and `Reconfigurable` declare the operators' actions.
 """
 
 from __future__ import annotations
@@ -12,26 +12,35 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """A setting of the system, with the values that are worth trying besides its default."""
+    """One setting of the system, with the values that a hunt tries besides the default.
+
+    Setting("snapshot-count", ["5", "50"])
+    """
 
     name: str
+    """The name that `--setting` accepts."""
     values: Sequence[str]
+    """The values to draw from, written as on the command line."""
     optional: bool = False
-    """Whether some versions lack it. The hunt leaves it out if `System.missing` rejects it."""
+    """Whether some versions lack the setting. The hunt leaves it out if `System.missing` rejects it."""
     aliases: Sequence[str] = ()
     """The names of an optional setting in other versions. The hunt uses the first name that is accepted."""
 
 
 @dataclass(frozen=True, slots=True)
 class SearchSpace:
-    """What a hunt may vary in one system. An adapter declares it as its attribute `search_space`."""
+    """The choices that a hunt may vary in one system. An adapter declares it as its attribute `search_space`.
+
+    search_space = SearchSpace(settings=[Setting("snapshot-count", ["5", "50"])], nodes=[1, 3, 5])
+    """
 
     settings: Sequence[Setting] = ()
-    """Each trial draws a subset of them, so every combination must be valid."""
+    """The settings to vary. Each trial draws a subset, so every combination must be valid."""
     nodes: Sequence[int] = (3, 3, 5)
-    """Sizes of the cluster. A size that is listed twice is drawn twice as often."""
+    """The cluster sizes to draw from. A size that is listed twice is drawn twice as often."""
     moments: Mapping[str, str] = field(default_factory=dict)
-    """For each of `Operated.operations`, a text that a node logs as it begins that work. Faults aim at it."""
+    """For each of `Maintainable.operations`, a text that a node logs as it begins it. The hunt aims faults
+    there."""
     events: Mapping[str, str] = field(default_factory=dict)
-    """What a thorough hunt makes happen ("a member installed a snapshot"), with a text that a node logs
-    then. The result lists the events that never happened."""
+    """Events that a thorough hunt should cause, such as "a member installed a snapshot", each with a text
+    that a node logs then. The hunt's result lists the events that never happened."""

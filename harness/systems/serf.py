@@ -1,6 +1,6 @@
-"""Serf alone: agents that know by gossip who of them lives. Needs Debian's serf (0.9.4) or a newer one.
+"""The adapter for Serf, a gossip membership agent. It needs Debian's serf (0.9.4) or a newer version.
 
-Its parameters are memberlist's, of the profile "local" (memberlist, config.go; serf, agent/config.go).
+The constants are those of memberlist's "local" profile (memberlist, config.go; serf, agent/config.go).
 """
 
 from __future__ import annotations
@@ -16,15 +16,15 @@ from splitbrain.harness.worlds import Cluster
 
 PROBE_INTERVAL = 1.0
 AWARENESS_MAX = 8
-"""So many times longer an agent takes for each probe that has reason to doubt itself."""
+"""The largest factor by which an agent that suspects its own health stretches its probe interval."""
 SUSPICION_MULT = 3
 SUSPICION_MAX_TIMEOUT_MULT = 6
 PUSH_PULL_INTERVAL = 15.0
 TCP_TIMEOUT = 1.0
 RECONNECT_INTERVAL = 5.0
-"""By default half a minute."""
+"""Seconds between attempts to reconnect to failed members. Serf's default is 30."""
 SLACK = 1.0
-"""For messages on their way, and to ask."""
+"""Seconds allowed for messages in flight and for querying an agent."""
 
 KNOWN = (
     Known(
@@ -43,7 +43,7 @@ KNOWN = (
 
 
 class Serf(System):
-    """One agent on each node."""
+    """A Serf cluster with one agent on each node."""
 
     name = "serf"
 
@@ -75,13 +75,13 @@ class Serf(System):
         await cluster.start(node, agent, {})
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
-        """Whether every agent knows all others. (The checker judges how long that took.)"""
+        """Return whether every agent sees all agents as alive. The checker verifies how long that took."""
         views = [await self.members(cluster, options, node) for node in options.nodes]
         return all(view == dict.fromkeys(options.nodes, "alive") for view in views)
 
     async def version(self, cluster: Cluster, options: Options) -> str:
-        said = (await cluster.run(options.nodes[0], ["serf", "version"])).stdout.decode()
-        return said.partition("\n")[0].removeprefix("Serf v")
+        output = (await cluster.run(options.nodes[0], ["serf", "version"])).stdout.decode()
+        return output.partition("\n")[0].removeprefix("Serf v")
 
     async def members(self, cluster: Cluster, options: Options, node: str) -> dict[str, str]:
         done = await cluster.run(node, ["timeout", "2", "serf", "members", "-format=json"])
@@ -91,13 +91,13 @@ class Serf(System):
         return {one["name"]: "left" if one["status"] == "leaving" else one["status"] for one in members}
 
     def membership_bounds(self, options: Options) -> MembershipBounds:
-        """The protocol's worst cases, for datagrams that are not lost.
+        """Return the protocol's worst-case bounds, assuming that no datagram is lost.
 
-        Detection: each member is probed once in two rounds over the others at the latest (SWIM, section 4.3),
-        and suspected for as long as nobody confirms it (memberlist, suspicion.go). Convergence: whoever has
-        lost others tries one of them at each interval (serf.go, reconnect); over that connection each side
-        learns that it is thought dead, is suspected, and refutes it; who missed that hears of it at a
-        push/pull.
+        Detection: each member is probed at least once in two rounds (SWIM, section 4.3), and then stays
+        suspect for the longest timeout if no other agent confirms it (memberlist, suspicion.go). Convergence:
+        at each interval an agent reconnects to one failed member (serf.go, reconnect). Each side then learns
+        that the other considers it dead, and refutes that. An agent that misses the refutation learns it at
+        the next push/pull.
         """
         n = len(options.nodes)
         probing = (2 * (n - 1) - 1) * AWARENESS_MAX * PROBE_INTERVAL
@@ -114,4 +114,4 @@ class Serf(System):
         )
 
     def recovery_bound(self, options: Options) -> float:
-        return 5.0  # an agent answers as soon as it runs
+        return 5.0  # an agent responds as soon as it runs

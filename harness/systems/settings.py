@@ -1,4 +1,4 @@
-"""The settings that nodes can run with during a run, from which adapters derive their promises."""
+"""Helpers for adapters that validate settings and derive promises from them, before and after an upgrade."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Streams to one node of a cluster, for adapters of systems that speak a protocol of their own."""
+"""TCP connections to a node, for adapters that implement a system's protocol themselves."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from splitbrain.harness.worlds import Cluster
 async def open_stream(
     cluster: Cluster, node: str, port: int
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """What `asyncio.open_connection` does, over a network that no fault touches.
+    """Connect to a node like `asyncio.open_connection`, over a network that no fault affects.
 
-    Raises Refused if the node does not take connections: nothing was sent.
+    Raises Refused if the connection fails, since nothing has been sent.
     """
     loop = asyncio.get_running_loop()
     reader = asyncio.StreamReader(loop=loop)
