@@ -1,0 +1,51 @@
+"""Gives a release of splitbrain that has no hunt the same time, under `--nemesis=all`."""
+
+from __future__ import annotations
+
+import itertools
+import time
+from collections import Counter
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+
+from benchmarks.known_bugs.confirmation import run_test
+from benchmarks.known_bugs.rows import Row
+from splitbrain import workloads
+from splitbrain.harness import store
+from splitbrain.harness.index.hunt import clock
+
+_JOBS = 2
+
+
+def measure(splitbrain: Sequence[str], rows: Sequence[Row], seconds: float) -> None:
+    """Run each workload in turn on the rows' common release, and print the outcomes and the symptoms."""
+    release = rows[0].affected
+    names, started = list(workloads.registry()), time.monotonic()
+    turns = itertools.count()
+    outcomes: Counter[str] = Counter()
+    found: dict[int, float] = {}
+
+    def work() -> None:
+        while time.monotonic() - started < seconds:
+            name = names[next(turns) % len(names)]
+            results = run_test([*splitbrain, "test", *release.options, "--nemesis=all", f"--workload={name}"])
+            if results is None:  # the workload is unknown, or the system does not promise it
+                continue
+            outcomes[results.outcome] += 1
+            elapsed = time.monotonic() - started
+            print(
+                f"[{clock(elapsed)}] {name}: {results.outcome}: {results.summary.splitlines()[0]}", flush=True
+            )
+            for row in rows:
+                if results.outcome in store.FAILED and row.find_symptom(results) is not None:
+                    found.setdefault(row.number, elapsed)
+
+    with ThreadPoolExecutor(_JOBS) as pool:
+        for job in [pool.submit(work) for _ in range(_JOBS)]:
+            job.result()
+    print(f"{release}: {outcomes.total()} runs: {dict(outcomes)}")
+    for row in rows:
+        print(
+            f"row {row.number}:",
+            f"its symptom after {clock(found[row.number])}" if row.number in found else "missed",
+        )

@@ -1,0 +1,104 @@
+"""Runs a hunt as a user would, and watches its store for the rows' symptoms."""
+
+from __future__ import annotations
+
+import signal
+import subprocess
+import sysconfig
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from benchmarks.known_bugs.releases import Release
+from benchmarks.known_bugs.results import Failure, Result
+from benchmarks.known_bugs.rows import Row
+from splitbrain.harness import store
+from splitbrain.harness.index.hunt import summarize
+from splitbrain.harness.store import night
+
+SPLITBRAIN = (str(Path(sysconfig.get_path("scripts"), "splitbrain")),)
+
+_POLL_SECONDS = 2.0
+
+
+class HuntError(Exception):
+    """A hunt could not run. It has printed the reason."""
+
+
+class Hunt:
+    """The hunt on one release. Its directory is a store that has no other hunt."""
+
+    def __init__(self, release: Release, directory: Path, budget: str) -> None:
+        self._release = release
+        self._directory = directory
+        self._budget = budget
+        self._results: dict[str, store.Results] = {}
+
+    @property
+    def is_finished(self) -> bool:
+        record = self._read_record()
+        return record is not None and record.finished is not None
+
+    @property
+    def headline(self) -> str:
+        record = self._read_record()
+        return "" if record is None else summarize(record).headline
+
+    def run(self) -> int:
+        """Spend the whole budget, and return the hunt's exit code."""
+        with self._start() as process:
+            return process.wait()
+
+    def find(self, rows: Mapping[Row, Result]) -> Iterator[tuple[Row, Failure]]:
+        """Yield each row's first failure that was not rejected, hunting until all have one or time is up.
+
+        Raises HuntError.
+        """
+        waiting = dict(rows)
+        yield from self._take_failures(waiting)
+        if not waiting or self.is_finished:
+            return
+        with self._start() as process:
+            while waiting and process.poll() is None:
+                time.sleep(_POLL_SECONDS)
+                yield from self._take_failures(waiting)
+        if waiting and not self.is_finished:
+            raise HuntError(f"the hunt on {self._release} ended early, with exit code {process.returncode}")
+        yield from self._take_failures(waiting)
+
+    @contextmanager
+    def _start(self) -> Iterator[subprocess.Popen[bytes]]:
+        """Start or resume the hunt, and interrupt it at the end of the block."""
+        options: Sequence[str] = [*self._release.options, f"--budget={self._budget}"]
+        if self._read_record() is not None:
+            options = ["--resume", "--trust"]
+        # In its own session, the hunt gets one SIGINT from here, and no second one from the terminal.
+        command = [*SPLITBRAIN, "hunt", *options, f"--store={self._directory}"]
+        with subprocess.Popen(command, start_new_session=True) as process:
+            try:
+                yield process
+            finally:
+                process.send_signal(signal.SIGINT)
+                process.wait()
+
+    def _read_record(self) -> night.NightRecord | None:
+        return next(map(night.read, night.nights(self._directory)), None)
+
+    def _take_failures(self, waiting: dict[Row, Result]) -> Iterator[tuple[Row, Failure]]:
+        """Yield the failures of the rows in `waiting`, and remove those rows."""
+        record = self._read_record()
+        for entry in sorted(record.entries if record else (), key=lambda entry: entry.judged_seconds):
+            run = next(iter(entry.trial_runs), None)
+            if run is None or run.folder is None or run.outcome not in store.FAILED:
+                continue
+            directory = str(self._directory / run.folder)
+            if directory not in self._results:
+                self._results[directory] = store.read_results(Path(directory))
+            options = [one for one in entry.command[2:] if not one.startswith(("--system=", "--agent="))]
+            for row, result in list(waiting.items()):
+                evidence = row.find_symptom(self._results[directory]) if row.has_trigger(options) else None
+                if evidence is not None and all(one.run != directory for one in result.rejected):
+                    del waiting[row]
+                    seconds = entry.judged_seconds
+                    yield row, Failure(seconds=seconds, options=options, evidence=evidence, run=directory)

@@ -1,0 +1,175 @@
+"""Installs released versions of the systems under test, by name, with each registry's own client.
+
+Each release gets a directory in the user's cache. Root is not needed.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+CACHE = Path(os.environ.get("XDG_CACHE_HOME") or "~/.cache").expanduser() / "splitbrain" / "known-bugs"
+
+_MARKER = "installed"
+_LOG = "install.log"
+
+
+class InstallError(Exception):
+    """A release could not be installed. The message names the command and its log."""
+
+
+@dataclass(frozen=True, slots=True)
+class Release:
+    """One version of a system."""
+
+    system: str
+    """The value of `--system`."""
+    version: str
+
+    def __str__(self) -> str:
+        return f"{self.system} {self.version}"
+
+    @property
+    def name(self) -> str:
+        return f"{self.system}-{self.version}"
+
+    @property
+    def directory(self) -> Path:
+        return CACHE / self.name
+
+    @property
+    def options(self) -> list[str]:
+        """The options that make splitbrain run this release."""
+        return [f"--system={self.system}", f"--agent={shlex.join(self._source.agent(self.directory))}"]
+
+    def install(self) -> None:
+        """Install the release unless the cache has it. Raises InstallError."""
+        if (self.directory / _MARKER).exists():
+            return
+        print(f"installing {self} into {self.directory}", flush=True)
+        shutil.rmtree(self.directory, ignore_errors=True)  # left by an interrupted installation
+        self.directory.mkdir(parents=True)
+        self._source.install(self.version, self.directory)
+        (self.directory / _MARKER).touch()
+
+    @property
+    def _source(self) -> Source:
+        return _EXCEPTIONS.get((self.system, self.version)) or _SOURCES[self.system]
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """How to install a system into a directory, and the command that runs it from there."""
+
+    install: Callable[[str, Path], None]
+    agent: Callable[[Path], Sequence[str]]
+
+
+def _run(directory: Path, *command: str, **environment: str) -> None:
+    if shutil.which(command[0]) is None:
+        raise InstallError(f"{command[0]} is not installed; {directory.name} needs it")
+    log = directory / _LOG
+    with log.open("a") as output:
+        result = subprocess.run(
+            command, cwd=directory, env=os.environ | environment, stdout=output, stderr=output, check=False
+        )
+    if result.returncode:
+        raise InstallError(f"`{shlex.join(command)}` exited with {result.returncode}; see {log}")
+
+
+def _conda(package: str, program: str) -> Source:
+    def install(version: str, directory: Path) -> None:
+        channel = ("--override-channels", "--channel", "conda-forge")
+        prefix = str(directory / "env")
+        _run(directory, "micromamba", "create", "-y", "-p", prefix, *channel, f"{package}=={version}")
+
+    return Source(install, lambda directory: [str(directory / "env" / program)])
+
+
+def _debian(program: str, *packages: str) -> Source:
+    """Unpack packages of Debian 12. The shared libraries that they need must be installed."""
+
+    def install(version: str, directory: Path) -> None:
+        _run(directory, "apt-cache", "madison", packages[0])
+        listed = re.search(rf"\| +((?:\d+:)?{re.escape(version)}-\S+)", (directory / _LOG).read_text())
+        if listed is None:
+            raise InstallError(f"apt has no {packages[0]} {version}: it needs the package lists of Debian 12")
+        _run(directory, "apt-get", "download", *(f"{package}={listed[1]}" for package in packages))
+        for archive in sorted(directory.glob("*.deb")):
+            _run(directory, "dpkg-deb", "--extract", archive.name, ".")
+
+    return Source(install, lambda directory: [str(directory / program)])
+
+
+def _go(module: str, program: str) -> Source:
+    """Build a module's root package. `go install` refuses etcd, whose go.mod has `replace` directives."""
+
+    def install(version: str, directory: Path) -> None:
+        _run(directory, "go", "mod", "init", "release")
+        _run(directory, "go", "get", f"{module}@v{version}")
+        # Go 1.23 began to reject references to the runtime's internals, which old libraries have.
+        flags = ("-mod=mod", "-ldflags=-s -w -checklinkname=0")
+        _run(directory, "go", "build", *flags, "-o", f"bin/{program}", module, CGO_ENABLED="0")
+
+    return Source(install, lambda directory: [str(directory / "bin" / program)])
+
+
+def _pypi(requirement: str, program: str, *others: str) -> Source:
+    def install(version: str, directory: Path) -> None:
+        _run(directory, sys.executable, "-m", "venv", ".")
+        _run(directory, str(directory / "bin" / "pip"), "install", f"{requirement}=={version}", *others)
+
+    return Source(install, lambda directory: [str(directory / "bin" / program)])
+
+
+def _maven(artifact: str, *libraries: str) -> Source:
+    """Copy an artifact, its dependencies and the libraries that it declares as `provided` into lib/."""
+
+    def install(version: str, directory: Path) -> None:
+        element = (
+            "<dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency>"
+        )
+        dependencies = "".join(
+            element.format(*one.split(":")) for one in (f"{artifact}:{version}", *libraries)
+        )
+        (directory / "pom.xml").write_text(
+            "<project><modelVersion>4.0.0</modelVersion><groupId>splitbrain</groupId>"
+            f"<artifactId>release</artifactId><version>0</version><dependencies>{dependencies}</dependencies>"
+            "</project>"
+        )
+        _run(directory, "mvn", "--batch-mode", "dependency:copy-dependencies", "-DoutputDirectory=lib")
+
+    return Source(install, lambda directory: ["java", "-cp", str(directory / "lib" / "*")])
+
+
+_SOURCES: Mapping[str, Source] = {
+    "etcd": _go("go.etcd.io/etcd/server/v3", "etcd"),
+    "nats": _go("github.com/nats-io/nats-server/v2", "nats-server"),
+    "zookeeper": _maven(
+        "org.apache.zookeeper:zookeeper",
+        "io.dropwizard.metrics:metrics-core:4.1.12.1",
+        "org.xerial.snappy:snappy-java:1.1.10.5",
+    ),
+    "redis": _conda("redis-server", "bin/redis-server"),
+    "redis-cluster": _conda("redis-server", "bin/redis-server"),
+    "patroni": _pypi("patroni[etcd3]", "patroni", "psycopg2-binary"),
+    "pysyncobj": _pypi("pysyncobj", "python"),
+    "postgres": _conda("postgresql", "bin/postgres"),
+    "mongodb": _conda("mongodb", "bin/mongod"),
+    "rabbitmq": _conda("rabbitmq-server", "bin/rabbitmq-server"),
+}
+
+_EXCEPTIONS: Mapping[tuple[str, str], Source] = {
+    ("etcd", "3.4.3"): _conda("etcd", "bin/etcd"),
+    ("etcd", "3.4.23"): _debian("usr/bin/etcd", "etcd-server"),
+    ("nats", "2.9.10"): _debian("usr/sbin/nats-server", "nats-server"),
+    ("redis-cluster", "7.0.15"): _debian("usr/bin/redis-server", "redis-server", "redis-tools"),
+}
+"""The releases that come from another registry than the system's other versions."""
