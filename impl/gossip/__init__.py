@@ -1,22 +1,27 @@
-"""Membership and failure detection: memberlist (SWIM + Lifeguard) and Serf on it, without I/O.
+"""Membership and failure detection without I/O: memberlist (SWIM and Lifeguard), and Serf on top of it.
 
-The shell owns sockets and clock and drives one `Gossip`:
+The caller, called the shell, owns the sockets and the clock, and drives one `Gossip`:
 
     gossip = Gossip(name, address, tags, LAN, random, now_ns)
     gossip.join([("10.0.0.1", 8301)], now_ns)
-    gossip.tick(now_ns)                                 the clock reached gossip.deadline_ns
-    gossip.datagram(data, source, now_ns)               a datagram came in
-    message = StreamReader().feed(data)                 bytes of a stream, until there is a message:
-    gossip.stream_request(message, source, now_ns)      came on a peer's stream: returns the answer
-    gossip.stream_reply(token, message, now_ns)         came on the stream of OpenStream(token)
-    gossip.stream_failed(token, reason, now_ns)         nothing came on it
-    for effect in gossip.take(): ...                    after any of these; sets gossip.deadline_ns anew
 
-Times are integer nanoseconds of one monotonic clock. Nothing here reads a clock, opens a socket or draws
-randomness other than from the `random.Random` it was given.
+    gossip.tick(now_ns)                                 the clock reached gossip.deadline_ns
+    gossip.datagram(data, source, now_ns)               a UDP datagram arrived
+    message = StreamReader().feed(data)                 feed TCP data until a message is complete, then:
+    gossip.stream_request(message, source, now_ns)      a peer's request arrived; returns the response
+    gossip.stream_reply(token, message, now_ns)         the response to OpenStream(token) arrived
+    gossip.stream_failed(token, reason, now_ns)         OpenStream(token) got no response
+
+    for effect in gossip.take(): ...                    after any of these; updates gossip.deadline_ns
+
+As in memberlist, a stream is a TCP connection that carries one request and one response. Times are integer
+nanoseconds of one monotonic clock. This package reads no clock and opens no socket, and all its randomness
+comes from the `random.Random` that the caller passes in.
+
+Read `swim.py` (member states) first, then `memberlist.py` (probes, gossip, push/pull), then `serf.py`.
 
 Sources: SWIM (Das, Gupta, Motivala 2002), Lifeguard (Dadgar, Phillips, Currey 2017, arXiv:1707.00788),
-hashicorp/memberlist and hashicorp/serf, whose wire protocol this speaks.
+hashicorp/memberlist and hashicorp/serf, whose wire protocol this package implements.
 """
 
 from .config import LAN, LOCAL, WAN, Config

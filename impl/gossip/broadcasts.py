@@ -1,11 +1,11 @@
-"""The transmit-limited queue of broadcasts: what every node keeps telling others, a bounded number of times.
+"""The transmit-limited broadcast queue: messages that a node gossips a bounded number of times.
 
 Rules
 -----
-1. Fewest transmissions first; among these the largest message that still fits, then the newest.
-2. A broadcast with a name replaces an earlier one of that name: the latest news of a member is what counts.
-3. A broadcast leaves the queue when it has been sent `limit` times, was replaced, or pushed out by
-   `depth_max`; then `on_done` is called, once.
+1. The message with the fewest transmissions is sent first. Ties go to the largest that fits, then the newest.
+2. A named broadcast replaces an earlier one of that name, because only a member's latest update matters.
+3. A broadcast leaves the queue when it has been sent `limit` times, is replaced, or is evicted by
+   `depth_max`. Its `on_done` is then called exactly once.
 
 Source: memberlist queue.go `TransmitLimitedQueue`; SWIM section 4.1.
 """
@@ -31,7 +31,7 @@ class _Broadcast:
 
 
 class TransmitQueue:
-    """Rule 1 needs a sorted list: one search per message taken, however long the queue."""
+    """A queue of broadcasts, sorted by priority so that taking a message costs one binary search."""
 
     def __init__(self, depth_max: int | None = None) -> None:
         self._keys: SortedList[tuple[int, int, int]] = SortedList()
@@ -44,7 +44,7 @@ class TransmitQueue:
         return len(self._by_serial)
 
     def add(self, data: bytes, name: str = "", on_done: Callable[[], None] | None = None) -> None:
-        """Queue a message; one with a name replaces the last of that name."""
+        """Queue a message. A named message replaces the queued message of the same name."""
         if name and (old := self._by_name.get(name)) is not None:
             self._finish(old)
         self._serial += 1
@@ -53,9 +53,10 @@ class TransmitQueue:
             self._finish(self._by_serial[-self._keys[-1][2]])
 
     def take(self, bytes_free: int, overhead: int, limit: int, count_max: int) -> list[bytes]:
-        """Messages to send to one node now: at most `count_max`, each with `overhead`, in `bytes_free`.
+        """Return up to `count_max` messages for one packet, and count one transmission of each.
 
-        Each is sent `limit` times in all.
+        The messages fit into `bytes_free`, including `overhead` bytes for each. A message is removed after
+        `limit` transmissions.
         """
         if not self._by_serial:
             return []
@@ -63,7 +64,7 @@ class TransmitQueue:
         sent: list[_Broadcast] = []
         tier = 0
         while self._keys and len(taken) < count_max:
-            # The largest of this tier that fits is the first key not before (tier, -room, newest).
+            # A tier is a transmit count. Find the largest message of this tier that fits.
             position = self._keys.bisect_left((tier, -(bytes_free - overhead), -self._serial))
             if position == len(self._keys) or bytes_free <= overhead:
                 break
@@ -80,7 +81,7 @@ class TransmitQueue:
             broadcast.transmits += 1
             if broadcast.transmits < limit:
                 self._insert(broadcast)
-        # Only now, because what is called may queue new broadcasts.
+        # The callbacks run last, because they may queue new broadcasts.
         for broadcast in sent:
             if broadcast.transmits >= limit:
                 _call(broadcast)

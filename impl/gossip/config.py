@@ -3,7 +3,7 @@
 Rules
 -----
 1. Durations are integer nanoseconds.
-2. A value here is a parameter of the protocol; what follows from it and the cluster's size is in `formulas`.
+2. Only protocol parameters belong here. Values that also depend on the cluster's size are in `formulas`.
 
 Source: memberlist config.go (`DefaultLANConfig`, `DefaultWANConfig`, `DefaultLocalConfig`), serf/config.go
 (`DefaultConfig`).
@@ -26,42 +26,43 @@ class Config:
     probe_interval_ns: int = 1 * SECOND
     """One member is probed per interval; the interval stretches with the awareness score (Lifeguard)."""
     probe_timeout_ns: int = 500 * MILLISECOND
-    """How long a direct ping may take before others are asked to ping as well."""
+    """How long to wait for the ack of a direct ping before starting indirect probes."""
     indirect_checks: int = 3
-    """How many others are asked."""
+    """How many members are asked to probe the target indirectly (SWIM's k)."""
     suspicion_multiplier: int = 4
-    """Scales the time a suspect has to refute."""
+    """Scales the minimum suspicion timeout, within which a suspect must refute."""
     suspicion_max_timeout_multiplier: int = 6
-    """Longest suspicion timeout, in shortest ones: what applies while nobody confirms (Lifeguard)."""
+    """The timeout of an unconfirmed suspicion, as a multiple of the minimum timeout (Lifeguard)."""
     awareness_max_multiplier: int = 8
-    """One above the worst awareness score, so that a probe interval stretches at most by this factor."""
+    """The largest factor by which the awareness score stretches the probe interval: the worst score plus
+    1."""
     gossip_interval_ns: int = 200 * MILLISECOND
     gossip_nodes: int = 3
     gossip_to_the_dead_ns: int = 30 * SECOND
-    """How long the dead are still gossiped to, so that they can refute."""
+    """How long dead members still receive gossip, so that they can refute their death."""
     retransmit_multiplier: int = 4
     """Scales how often a broadcast is sent by each node."""
     push_pull_interval_ns: int = 30 * SECOND
-    """Full state exchange with one random live member; stretched for more than 32 members."""
+    """The time between full state exchanges with a random live member. It grows above 32 members."""
     stream_timeout_ns: int = 10 * SECOND
     """How long an exchange over a stream may take (memberlist: TCPTimeout)."""
     packet_bytes_max: int = 1400
-    """A datagram, with what is piggybacked on it, is not longer (memberlist: UDPBufferSize)."""
+    """The maximum size of a datagram, including piggybacked broadcasts (memberlist: UDPBufferSize)."""
     dead_node_reclaim_ns: int = 0
-    """After how long a dead node's name may come back from another address; 0 is never (Consul: 30 s)."""
+    """How long a node must be dead before another address may take its name; 0 is never (Consul: 30 s)."""
 
     reap_interval_ns: int = 15 * SECOND
     reconnect_interval_ns: int = 30 * SECOND
     reconnect_timeout_ns: int = 24 * HOUR
-    """A failed member is forgotten after this long (Consul: 72 h)."""
+    """A failed member is reaped after this long (Consul: 72 h)."""
     tombstone_timeout_ns: int = 24 * HOUR
-    """A member that left is forgotten after this long."""
+    """A member that left is reaped after this long."""
     recent_intent_timeout_ns: int = 5 * MINUTE
     """How long join and leave intents of unknown members are kept."""
     broadcast_timeout_ns: int = 5 * SECOND
-    """How long leaving waits for each of its two broadcasts to be sent."""
+    """How long a leaving agent waits for each broadcast (its leave intent, then its death) to be sent."""
     leave_propagate_delay_ns: int = 1 * SECOND
-    """How long a leaving agent stays up after that, for others to spread the news (Consul: 3 s)."""
+    """How long a leaving agent stays up after its broadcasts, so that they can propagate (Consul: 3 s)."""
     event_buffer: int = 512
     """User events are de-duplicated within this many ticks of their Lamport clock."""
     user_event_bytes_max: int = 512

@@ -1,19 +1,19 @@
-"""Network coordinates: where each agent is, in a space in which distances are round-trip times (Vivaldi).
+"""Vivaldi network coordinates: positions in a space whose distances estimate round-trip times.
 
 Rules
 -----
-1. Each probe pulls or pushes the agent that made it, as a spring between both would that is as long as the
-   round trip. Whoever is less sure of where he is moves more.
-2. Beside its place each agent has a height, for what lies between it and the network, and an adjustment, for
-   what fits into no space: the mean of its last errors.
-3. A round trip counts as the median of the last few to that agent.
-4. The origin draws a little, so that all together do not drift away.
-5. What is not finite is neither taken in nor kept: who has come there begins anew.
+1. Each probe moves the probing agent as if a spring connected it to the target, with the round-trip time as
+   its rest length. An agent with a higher error estimate moves further.
+2. A coordinate also has a height, which models the access link, and an adjustment, which models the latency
+   that no Euclidean space can express. The adjustment is derived from the mean of the recent errors.
+3. A latency filter replaces each round-trip time with the median of the last few to that node.
+4. A weak gravity pulls toward the origin, so that the coordinates do not drift away together.
+5. Non-finite coordinates are rejected. An agent whose own coordinate becomes non-finite resets it.
 
-Times are seconds here, as others are told them, and as they tell us.
+Times in this module are seconds, as on the wire.
 
-Difference to Serf: who begins anew forgets its last errors as well. One that is not finite would else make it
-begin anew for as long as it is among them.
+Difference from Serf: a reset also clears the recent errors. Otherwise a non-finite error would cause further
+resets for as long as it stayed in the window.
 
 Sources: Dabek, Cox, Kaashoek, Morris: Vivaldi (SIGCOMM 2004); Ledlie, Gardner, Seltzer: Network Coordinates
 in the Wild (NSDI 2007); hashicorp/serf, coordinate/ and serf/ping_delegate.go.
@@ -30,20 +30,20 @@ import msgspec
 from .errors import Malformed
 
 ZERO = 1e-6
-"""A round trip, a distance or an error is never taken for less when something is divided by it."""
+"""The lower bound for round-trip times, distances and errors that are used as divisors."""
 ROUND_TRIP_NS_MAX = 10_000_000_000
 
 PAYLOAD_VERSION = 1
 PAYLOAD_BYTES_MAX = 512
-"""One of them takes 130, and is kept for each node that we know."""
+"""The size limit of an ack's payload, which is stored per node. A normal payload has 130 bytes."""
 
 
 class Coordinate(msgspec.Struct, frozen=True, gc=False, rename="pascal"):
-    """A place. Its fields' names are Serf's, wherever it is told."""
+    """A network coordinate. It is serialized with Serf's field names."""
 
     vector: tuple[float, ...] = msgspec.field(name="Vec", default=())
     error: float = 0.0
-    """How unsure it is, as a share of distances."""
+    """The estimated relative error of distances computed from this coordinate."""
     adjustment: float = 0.0
     height: float = 0.0
 
@@ -52,11 +52,11 @@ class Coordinate(msgspec.Struct, frozen=True, gc=False, rename="pascal"):
         return isfinite(sum(self.vector) + self.error + self.adjustment + self.height)
 
     def fits(self, other: Coordinate) -> bool:
-        """Whether both are in one space."""
+        """Return whether both coordinates have the same number of dimensions."""
         return len(self.vector) == len(other.vector)
 
     def distance_to(self, other: Coordinate) -> float:
-        """The round trip that is to be expected, in seconds. ValueError if they do not fit."""
+        """Return the estimated round-trip time in seconds. Raises ValueError if the dimensions differ."""
         distance = dist(self.vector, other.vector) + self.height + other.height
         adjusted = distance + self.adjustment + other.adjustment
         return adjusted if adjusted > 0 else distance
@@ -64,24 +64,24 @@ class Coordinate(msgspec.Struct, frozen=True, gc=False, rename="pascal"):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tuning:
-    """Of the algorithm. The defaults are Serf's."""
+    """The parameters of the Vivaldi algorithm. The defaults are Serf's."""
 
     dimensions: int = 8
     error_max: float = 1.5
-    """What an agent begins with."""
+    """The initial and maximum error estimate."""
     error_share: float = 0.25
-    """How much one probe may change of that (Vivaldi: c_e)."""
+    """The maximum weight of one measurement in the error estimate (Vivaldi: c_e)."""
     force_share: float = 0.25
-    """How much of the way one probe may move an agent (Vivaldi: c_c)."""
+    """The maximum fraction of the prediction error by which one measurement moves an agent (Vivaldi: c_c)."""
     adjustment_window: int = 20
     height_min: float = 10e-6
     round_trips_kept: int = 3
     gravity_rho: float = 150.0
-    """So far from the origin, in seconds, it would draw as strongly as a probe."""
+    """The scale of gravity in seconds: its force is (distance from the origin / rho) squared."""
 
 
 class Vivaldi:
-    """One agent's own coordinate, from what it measures."""
+    """The estimator of one agent's coordinate, updated with measured round-trip times."""
 
     def __init__(self, random: random.Random, tuning: Tuning = Tuning()) -> None:
         if tuning.dimensions < 1:
@@ -99,11 +99,14 @@ class Vivaldi:
         self._next_error = 0
 
     def forget(self, node: str) -> None:
-        """It is gone. No-op if it was never measured."""
+        """Drop the round-trip samples of `node`, if there are any."""
         self._round_trips.pop(node, None)
 
     def update(self, node: str, other: Coordinate, round_trip_ns: int) -> None:
-        """We have measured the round trip to a node that says that it is there. Raises ValueError."""
+        """Update the coordinate with a round trip to `node`, whose coordinate is `other`.
+
+        Raises ValueError if `other` or the round-trip time is invalid.
+        """
         here, tuning = self.coordinate, self._tuning
         if not here.fits(other):
             raise ValueError(f"its coordinate has {len(other.vector)} dimensions, ours {len(here.vector)}")
@@ -120,7 +123,7 @@ class Vivaldi:
         error = min(change * wrongness + (1 - change) * here.error, tuning.error_max)
         vector, height = self._push(other, tuning.force_share * weight * (round_trip - expected))
 
-        # Without the adjustments, which are made of this.
+        # The adjustment is computed from the error of the unadjusted distance.
         self._errors[self._next_error] = measured - dist(vector, other.vector) - height - other.height
         self._next_error = (self._next_error + 1) % len(self._errors)
         adjustment = sum(self._errors) / (2 * len(self._errors))
@@ -132,16 +135,16 @@ class Vivaldi:
             self._begin()
 
     def _median(self, node: str, round_trip: float) -> float:
-        """Of the last ones to the node."""
+        """Record a round-trip time to `node`, and return the median of the recent ones."""
         kept = (*self._round_trips.get(node, ()), round_trip)[-self._tuning.round_trips_kept :]
         self._round_trips[node] = kept
         return sorted(kept)[len(kept) // 2]
 
     def _push(self, other: Coordinate, force: float) -> tuple[tuple[float, ...], float]:
-        """Where a force away from another moves us: vector and height."""
+        """Return the vector and height after `force` pushes this agent away from `other`."""
         vector, height = self.coordinate.vector, self.coordinate.height
         distance = dist(vector, other.vector)
-        if distance <= ZERO:  # on top of each other: anywhere
+        if distance <= ZERO:  # The positions coincide, so move in a random direction.
             return tuple([a + force * b for a, b in zip(vector, self._direction(), strict=True)]), height
         share = force / distance
         height = max(height + (height + other.height) * share, self._tuning.height_min)
@@ -150,7 +153,7 @@ class Vivaldi:
     def _draw(
         self, vector: tuple[float, ...], height: float, adjustment: float
     ) -> tuple[tuple[float, ...], float]:
-        """Where the origin, which is a coordinate too, draws who is there."""
+        """Return the vector and height after gravity pulls them toward the origin."""
         tuning, distance = self._tuning, hypot(*vector)
         if distance <= ZERO:
             return vector, height
@@ -161,7 +164,7 @@ class Vivaldi:
         return tuple([a + a * share for a in vector]), height
 
     def _direction(self) -> tuple[float, ...]:
-        """Any, as a vector of length 1."""
+        """Return a random unit vector."""
         while True:
             drawn = [self._random.random() - 0.5 for _ in self.coordinate.vector]
             length = hypot(*drawn)
@@ -170,13 +173,13 @@ class Vivaldi:
 
 
 class Coordinates:
-    """An agent's own coordinate and those of the nodes that it has probed, as acks tell them."""
+    """An agent's own coordinate, and the coordinates that probed nodes reported in their acks."""
 
     def __init__(self, name: str, random: random.Random) -> None:
         self._name = name
         self._vivaldi = Vivaldi(random)
         self._told: dict[str, bytes] = {}
-        """What each has said last. As it came: there may be very many, and hardly anybody asks for one."""
+        """The latest ack payload of each node. They are decoded on demand, because few are ever requested."""
         self._payload = b""
         self._payload_of: Coordinate | None = None
 
@@ -185,28 +188,34 @@ class Coordinates:
         return self._vivaldi.coordinate
 
     def payload(self) -> bytes:
-        """What our acks carry. (No field of it has bytes, which msgspec writes as go-msgpack reads none.)"""
+        """Return this agent's coordinate, encoded as the payload of an ack.
+
+        Using msgspec is safe here: the coordinate has no bytes field, whose encoding go-msgpack would refuse.
+        """
         own = self.own
         if self._payload_of is not own:
             self._payload, self._payload_of = bytes((PAYLOAD_VERSION,)) + _encode(own), own
         return self._payload
 
     def measured(self, node: str, round_trip_ns: int, payload: bytes) -> None:
-        """The node has acked our ping, with this in it. Raises Malformed, or ValueError if it is no use."""
+        """Record the round-trip time and the payload of an ack from `node`.
+
+        Raises Malformed if the payload cannot be decoded, and ValueError if the measurement is invalid.
+        """
         if not payload:
-            return  # it keeps no coordinates
+            return  # The node has coordinates disabled.
         self._vivaldi.update(node, _decode(payload), round_trip_ns)
         self._told[node] = payload
 
     def get(self, node: str) -> Coordinate | None:
-        """None if we have never probed it."""
+        """Return the coordinate of `node`, or None if it has not reported one."""
         if node == self._name:
             return self.own
         payload = self._told.get(node)
         return None if payload is None else _decode(payload)
 
     def forget(self, node: str) -> None:
-        """It is no member any more."""
+        """Drop the coordinate and the samples of a reaped member."""
         self._told.pop(node, None)
         self._vivaldi.forget(node)
 
@@ -216,7 +225,7 @@ _decoder = msgspec.msgpack.Decoder(Coordinate)
 
 
 def _decode(payload: bytes) -> Coordinate:
-    """Raises Malformed."""
+    """Decode the coordinate in an ack's payload. Raises Malformed."""
     if len(payload) > PAYLOAD_BYTES_MAX:
         raise Malformed(f"an ack's payload of {len(payload)} bytes")
     if payload[0] != PAYLOAD_VERSION:

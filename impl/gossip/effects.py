@@ -1,7 +1,7 @@
-"""What the gossip core asks of its shell, and what it tells it.
+"""The output of the gossip core: I/O requests and notifications for the shell.
 
-The core keeps effects in order until `Gossip.take()`. The shell carries out `SendDatagram` and `OpenStream`
-and may show the rest.
+The core queues effects in order until `Gossip.take()`. The shell must carry out `SendDatagram` and
+`OpenStream`. The other effects are notifications.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ Status = Literal["alive", "leaving", "left", "failed"]
 """Serf's view of a member. A suspect is still `alive` (with `Member.suspect`)."""
 
 Change = Literal["joined", "updated", "suspected", "cleared", "failed", "left", "reaped"]
-"""What happened to a member. `joined` also when a failed one is alive again; `cleared` ends a suspicion."""
+"""The kind of a member event. `joined` includes a failed member's return; `cleared` ends a suspicion."""
 
 
 class Member(msgspec.Struct, frozen=True):
-    """One member as this agent sees it at one moment."""
+    """A snapshot of this agent's view of one member."""
 
     name: str
     address: Address
@@ -31,23 +31,23 @@ class Member(msgspec.Struct, frozen=True):
     suspect: bool
     incarnation: int
     versions: tuple[int, int, int, int, int, int]
-    """Protocol min, max, current, then the same of the delegate (Serf) protocol."""
+    """The minimum, maximum and current version of memberlist's protocol, and then of Serf's."""
     changed_ns: int
-    """When this agent last saw it come alive or fail, on this agent's monotonic clock."""
+    """When this agent last saw the member join, fail or leave, on this agent's monotonic clock."""
 
 
 class SendDatagram(msgspec.Struct, frozen=True):
-    """Send `data` to `to`, best effort. A local error (EPERM, ENETUNREACH) counts as a lost datagram."""
+    """A request to send a UDP datagram, best effort. A local error (EPERM, ENETUNREACH) counts as a loss."""
 
     to: Address
     data: bytes
 
 
 class OpenStream(msgspec.Struct, frozen=True):
-    """Connect to `to`, write `request`, read one reply with a `StreamReader`, close.
+    """A request to connect to `to`, write `request`, read one reply with a `StreamReader`, and close.
 
-    Answer once, by `Gossip.stream_reply(token, message, now)`, or by `Gossip.stream_failed(token, reason,
-    now)` after any error, after an end without a whole reply, or `timeout_ns` after this effect was taken.
+    The shell reports the outcome exactly once. It calls `Gossip.stream_reply` with the reply, or
+    `Gossip.stream_failed` after an error, an incomplete reply, or `timeout_ns` after taking this effect.
     """
 
     token: int
@@ -57,14 +57,14 @@ class OpenStream(msgspec.Struct, frozen=True):
 
 
 class MemberChanged(msgspec.Struct, frozen=True):
-    """A member's status or tags changed; `member` is as it is after the change."""
+    """A notification that a member's status or tags changed. `member` has the new state."""
 
     change: Change
     member: Member
 
 
 class UserEvent(msgspec.Struct, frozen=True):
-    """A user event reached this agent, once. Also delivered where it was fired."""
+    """A user event. It is delivered once on each agent that it reaches, including the one that fired it."""
 
     lamport_time: int
     name: str
@@ -73,7 +73,7 @@ class UserEvent(msgspec.Struct, frozen=True):
 
 
 class Query(msgspec.Struct, frozen=True):
-    """Somebody asks this agent, once; perhaps itself. What the shell knows, `Gossip.answer` tells."""
+    """A Serf query for this agent, possibly its own. It is delivered once; respond with `Gossip.answer`."""
 
     lamport_time: int
     id: int
@@ -84,32 +84,32 @@ class Query(msgspec.Struct, frozen=True):
     filters: tuple[bytes, ...] = ()
     flags: int = 0
     relay_factor: int = 0
-    """By way of how many others the answer is to be sent as well."""
+    """How many other members should relay a copy of the response."""
 
 
 class Answers(msgspec.Struct, frozen=True):
-    """What has come to a question of `Gossip.ask`: all have answered, or its time is over."""
+    """The responses to a `Gossip.ask` query, delivered when all members have responded or it times out."""
 
     question: int
     payloads: Mapping[str, bytes]
-    """By the members' names."""
+    """The response payloads by member name."""
     asked: int
-    """How many members there were."""
+    """The number of live members when the query was sent."""
 
 
 class JoinFinished(msgspec.Struct, frozen=True):
-    """The exchange with an address given to `Gossip.join` ended. `error` is empty if it went well."""
+    """The result of joining one address given to `Gossip.join`. `error` is empty on success."""
 
     address: Address
     error: str
 
 
 class LeaveFinished(msgspec.Struct, frozen=True):
-    """Everyone could know by now that we left: the shell may close its sockets and stop."""
+    """A notification that the leave has had time to propagate. The shell may close its sockets and stop."""
 
 
 class Warned(msgspec.Struct, frozen=True):
-    """Something an operator may want to read: a malformed packet, a name conflict, a one-way link."""
+    """A warning for the operator's log, such as a malformed packet, a name conflict or a one-way link."""
 
     text: str
 

@@ -1,20 +1,20 @@
-"""Gossip that only who has a key can read or write: memberlist's AES-GCM.
+"""Gossip encryption with memberlist's AES-GCM format.
 
 Rules
 -----
-1. Keys have 16, 24 or 32 bytes. The first of a keyring encrypts, each decrypts: so keys are exchanged while
-   agents talk.
-2. Encrypted is `version | nonce (12) | ciphertext | tag (16)`. We write version 1, and read version 0, too,
-   whose text is padded (PKCS #7). The version is not authenticated: under the other one a message loses its
-   end, or has wrong padding, and is no message.
-3. A packet is encrypted as a whole. A stream is one message, with its type and length in front, which are
-   authenticated as well.
-4. Whoever changes a keyring makes a new one, so that it can be written down before it is in use.
+1. Keys have 16, 24 or 32 bytes. The first key of a keyring (the primary key) encrypts, and every key
+   decrypts, so keys can be rotated without downtime.
+2. An encrypted message is `version | nonce (12) | ciphertext | tag (16)`. Version 1 is written. Version 0,
+   whose plaintext is padded (PKCS #7), is also read. The version is not authenticated: a message with a
+   flipped version loses its end or has invalid padding, and then fails to parse.
+3. A packet is encrypted as a whole. A stream holds one encrypted message after a header with its type and
+   length, which is authenticated too.
+4. Keyrings are immutable. A change returns a new keyring, which can be saved before it is used.
 
-What was recorded can be sent again, as with memberlist: incarnations and Lamport clocks make it old news.
+As in memberlist, there is no replay protection. Incarnations and Lamport clocks make replayed messages stale.
 
 Source: memberlist security.go, keyring.go, net.go (`encryptLocalState`, `readStream`); serf
-internal_query.go, whose words are those of `KeyRefused`.
+internal_query.go, from which the messages of `KeyRefused` are taken.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from .stream import StreamReader
 from .wire import Kind
 
 OVERHEAD_BYTES = 29
-"""By so much is a message longer when it is encrypted."""
+"""The number of bytes that encryption adds to a message."""
 
 _NONCE_BYTES = 12
 _BLOCK_BYTES = 16
@@ -37,15 +37,15 @@ _HEADER_BYTES = 5
 
 
 class KeyRefused(ValueError):
-    """The keyring cannot be changed so."""
+    """An invalid key or keyring change."""
 
 
 class Keyring:
-    """One pool's keys. `random` must be one that nobody can predict or repeat: nonces are drawn from it."""
+    """The encryption keys of one pool. Nonces come from `random`, which must be cryptographically secure."""
 
     def __init__(self, keys: Sequence[bytes], random: random.Random) -> None:
-        """Raises KeyRefused if one is none."""
-        # Not at the top: it takes as long to load as half of the agent, and most agents need none of it.
+        """Create a keyring. Raises KeyRefused if `keys` is empty or a key has an invalid size."""
+        # Imported lazily: it takes half as long to load as the agent, and most agents use no encryption.
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
         if not keys:
@@ -53,7 +53,7 @@ class Keyring:
         if not all(len(key) in (16, 24, 32) for key in keys):
             raise KeyRefused("key size must be 16, 24 or 32 bytes")
         self.keys = tuple(dict.fromkeys(keys))
-        """The one that encrypts is the first."""
+        """The keys, starting with the primary key."""
         self._random = random
         self._ciphers = [AESGCM(key) for key in self.keys]
 
@@ -61,28 +61,31 @@ class Keyring:
         return f"Keyring({len(self.keys)} keys)"
 
     def with_key(self, key: bytes) -> Keyring:
-        """Raises KeyRefused."""
+        """Return a keyring with `key` added. Raises KeyRefused if its size is invalid."""
         return Keyring([*self.keys, key], self._random)
 
     def using(self, key: bytes) -> Keyring:
-        """With this one to encrypt. Raises KeyRefused if it is not there."""
+        """Return a keyring with `key` as its primary key. Raises KeyRefused if `key` is not installed."""
         if key not in self.keys:
             raise KeyRefused("Requested key is not in the keyring")
         return Keyring([key, *self.keys], self._random)
 
     def without(self, key: bytes) -> Keyring:
-        """Raises KeyRefused for the one that encrypts."""
+        """Return a keyring without `key`. Raises KeyRefused if it is the primary key."""
         if key == self.keys[0]:
             raise KeyRefused("Removing the primary key is not allowed")
         return Keyring([one for one in self.keys if one != key], self._random)
 
     def encrypt(self, text: bytes, header: bytes = b"") -> bytes:
-        """`header` is not in it, but cannot be another one when it is decrypted."""
+        """Encrypt `text` with the primary key.
+
+        `header` is associated data: it is authenticated, but not included in the result.
+        """
         nonce = self._random.randbytes(_NONCE_BYTES)
         return bytes((_UNPADDED,)) + nonce + self._ciphers[0].encrypt(nonce, text, header)
 
     def decrypt(self, data: bytes, header: bytes = b"") -> bytes:
-        """Raises Malformed if nobody with one of the keys has written it."""
+        """Decrypt `data`, with `header` as associated data. Raises Malformed if no installed key works."""
         from cryptography.exceptions import InvalidTag
 
         if len(data) < OVERHEAD_BYTES or data[0] > _UNPADDED:
@@ -97,23 +100,23 @@ class Keyring:
         raise Malformed("no installed key can decrypt it")
 
     def encrypt_stream(self, message: bytes) -> bytes:
-        """All that is sent one way."""
+        """Encrypt a stream's message, and prefix it with its type and length."""
         header = bytes((Kind.ENCRYPT,)) + (len(message) + OVERHEAD_BYTES).to_bytes(4, "big")
         return header + self.encrypt(message, header)
 
 
 class EncryptedStreamReader:
-    """Finds the one message on a stream of an encrypted pool, as `StreamReader` does on others."""
+    """A `StreamReader` for pools with encryption, which decrypts the stream's message before parsing it."""
 
     def __init__(self, keyring: Callable[[], Keyring], *, demanded: bool) -> None:
-        """`keyring` gives the present one. `demanded`: what is not encrypted is refused."""
+        """Create a reader. `keyring` returns the current keyring. With `demanded`, plaintext is refused."""
         self._keyring = keyring
         self._demanded = demanded
         self._data = bytearray()
         self._plain: StreamReader | None = None
 
     def feed(self, data: bytes) -> wire.StreamMessage | None:
-        """Take the next bytes. Raises `Malformed`."""
+        """Add received bytes, and return the message once it is complete. Raises `Malformed`."""
         if self._plain is not None:
             return self._plain.feed(data)
         self._data += data
@@ -138,7 +141,7 @@ class EncryptedStreamReader:
 
 
 def _unpadded(text: bytes) -> bytes:
-    """Who has the key has padded it well, or it is no message."""
+    """Remove PKCS #7 padding. Raises Malformed if its length is invalid."""
     padding = text[-1] if text else 0
     if not 0 < padding <= min(_BLOCK_BYTES, len(text)):
         raise Malformed("encrypted message with wrong padding")

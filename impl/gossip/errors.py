@@ -1,4 +1,4 @@
-"""The errors of the gossip core: what a peer did wrong, and what the caller did wrong."""
+"""The exceptions of the gossip core, for invalid input from peers and from the caller."""
 
 from __future__ import annotations
 

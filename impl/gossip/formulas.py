@@ -1,12 +1,12 @@
-"""What follows from the parameters and the size of the cluster.
+"""Timeouts, limits and bounds that depend on the gossip parameters and the cluster size.
 
 Rules
 -----
-1. Durations are integer nanoseconds; n counts every member of the pool, ourselves included.
-2. The first half is the protocol's own arithmetic, equal to memberlist's to the last bit.
-3. The second half are bounds that an observer may demand. Each is a sum of named worst cases, stated in words
-   so that it can be restated without this module. They hold for healthy processes on a network that loses no
-   more than the retransmissions make up for.
+1. Durations are integer nanoseconds. n is the number of members in the pool, including this agent.
+2. The functions in the first half are the protocol's formulas, and give exactly memberlist's results.
+3. The second half has upper bounds that a checker may enforce. Each is a sum of worst cases, which its
+   docstring lists so that it can be reimplemented independently. They hold for healthy processes on a network
+   that loses no more packets than the retransmissions make up for.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ import math
 from .config import MILLISECOND, Config
 
 PUSH_PULL_SCALE_THRESHOLD = 32
-"""Up to this many members, push/pulls are not stretched (memberlist util.go)."""
+"""The cluster size above which the push/pull interval grows (memberlist util.go)."""
 
 
 def retransmit_limit(multiplier: int, n: int) -> int:
-    """How often each node sends a broadcast in total: multiplier × ceil(log10(n + 1)).
+    """Return how many times each node sends a broadcast: multiplier × ceil(log10(n + 1)).
 
     Source: memberlist util.go `retransmitLimit`; SWIM section 4.1 asks for λ·log n.
     """
@@ -29,7 +29,7 @@ def retransmit_limit(multiplier: int, n: int) -> int:
 
 
 def query_timeout_ns(gossip_interval_ns: int, n: int) -> int:
-    """How long a query is open: gossip interval × 16 × ceil(log10(n + 1)).
+    """Return how long a query accepts responses: gossip interval × 16 × ceil(log10(n + 1)).
 
     Source: serf query.go `DefaultQueryTimeout`, config.go `QueryTimeoutMult`.
     """
@@ -37,27 +37,29 @@ def query_timeout_ns(gossip_interval_ns: int, n: int) -> int:
 
 
 def suspicion_timeout_min_ns(multiplier: int, n: int, probe_interval_ns: int) -> int:
-    """The shortest time between suspicion and death: multiplier × max(1, log10 n) × probe interval.
+    """Return the minimum suspicion timeout: multiplier × max(1, log10 n) × probe interval.
 
-    Source: memberlist util.go `suspicionTimeout`, which cuts the logarithm after three decimals.
+    Source: memberlist util.go `suspicionTimeout`, which truncates the logarithm to three decimals.
     """
     scale_thousandths = int(1000 * max(1.0, math.log10(max(1, n))))
     return multiplier * scale_thousandths * probe_interval_ns // 1000
 
 
 def expected_confirmations(multiplier: int, n: int) -> int:
-    """How many others should confirm a suspicion: multiplier − 2, or none if there are not so many others.
+    """Return how many confirmations reduce a suspicion's timeout to the minimum: multiplier − 2.
 
-    "Others" leaves out ourselves and the suspect. Source: memberlist state.go `suspectNode`.
+    The result is 0 if the pool has fewer members than that, not counting this agent and the suspect.
+    Source: memberlist state.go `suspectNode`.
     """
     expected = multiplier - 2
     return 0 if n - 2 < expected else expected
 
 
 def suspicion_timeout_ns(confirmations: int, expected: int, min_ns: int, max_ns: int) -> int:
-    """Time between suspicion and death after some confirmations: max − (max − min)·ln(c + 1)/ln(k + 1).
+    """Return the suspicion timeout after c of k expected confirmations: max − (max − min)·ln(c + 1)/ln(k +
+    1).
 
-    Cut to whole milliseconds and not below min; min from the start if no confirmation is expected.
+    The result is rounded down to milliseconds and is at least min. It is min if no confirmation is expected.
     Source: Lifeguard section IV.B; memberlist suspicion.go `remainingSuspicionTime`.
     """
     if expected < 1:
@@ -68,7 +70,7 @@ def suspicion_timeout_ns(confirmations: int, expected: int, min_ns: int, max_ns:
 
 
 def push_pull_interval_ns(base_ns: int, n: int) -> int:
-    """Time between push/pulls of one node: base × (ceil(log2 n − log2 32) + 1) above 32 members.
+    """Return a node's push/pull interval: base × (ceil(log2 n − log2 32) + 1) above 32 members, else base.
 
     Source: memberlist util.go `pushPullScale`.
     """
@@ -78,19 +80,19 @@ def push_pull_interval_ns(base_ns: int, n: int) -> int:
 
 
 def reconnect_probability(failed: int, alive: int) -> float:
-    """Chance that one node tries a failed member at a reconnect tick: failed / alive, at most 1.
+    """Return the probability that a node tries a failed member at a reconnect tick: failed / alive, at most
+    1.
 
-    So that each failed member is tried about once per interval by the whole cluster. Source: serf.go
-    `reconnect`.
+    The cluster as a whole then tries each failed member about once per interval. Source: serf.go `reconnect`.
     """
     return min(1.0, failed / max(1, alive))
 
 
-# --- bounds for observers
+# --- upper bounds for checkers
 
 
 def suspicion_timeout_max_ns(config: Config, n: int) -> int:
-    """The longest that a suspicion may last: as long as nobody confirms it."""
+    """Return the maximum suspicion timeout, which applies if no member confirms the suspicion."""
     min_ns = suspicion_timeout_min_ns(config.suspicion_multiplier, n, config.probe_interval_ns)
     if expected_confirmations(config.suspicion_multiplier, n) == 0:
         return min_ns
@@ -98,11 +100,14 @@ def suspicion_timeout_max_ns(config: Config, n: int) -> int:
 
 
 def gossip_spread_ns(config: Config, n: int) -> int:
-    """Time in which a broadcast reaches everyone if none of its copies is lost, and leaves all queues.
+    """Return the time for a broadcast to reach all members and leave all queues, if no packet is lost.
 
-    Rounds of gossip until n nodes have it, each telling `gossip_nodes` others per round: ceil(log(n) /
-    log(gossip_nodes + 1)); then the rounds in which the last of them sends its retransmissions:
-    ceil(retransmit limit / gossip_nodes); one more because the tickers are not in step.
+    It is the sum of these gossip rounds:
+
+    1. ceil(log(n) / log(gossip_nodes + 1)) until all n nodes have the broadcast.
+    2. ceil(retransmit limit / gossip_nodes) for the last node's retransmissions.
+    3. One more, because the nodes' tickers are not aligned.
+
     Source: SWIM section 4.1 (infection in O(log n) periods).
     """
     reach = math.ceil(math.log(max(2, n)) / math.log(config.gossip_nodes + 1))
@@ -111,25 +116,24 @@ def gossip_spread_ns(config: Config, n: int) -> int:
 
 
 def dissemination_bound_ns(config: Config, n: int) -> int:
-    """Time in which everyone knows, even whoever was missed by all copies of a broadcast.
+    """Return the time for an update to reach all members, even those that missed every broadcast of it.
 
-    The spread of a broadcast, and one push/pull interval, at the end of which each node exchanges its whole
-    state.
+    It is `gossip_spread_ns` plus one push/pull interval, after which each node has exchanged its full state.
     """
     return gossip_spread_ns(config, n) + push_pull_interval_ns(config.push_pull_interval_ns, n)
 
 
 def detection_bound_ns(config: Config, n: int) -> int:
-    """Time from a member's death until all live members that can reach each other see it failed.
+    """Return the time from a member's crash until all connected live members see it as failed.
 
-    1. One prober reaches every target within 2(n − 1) − 1 probe intervals: first of one round, last of the
-       next.
-    2. Its failed probe lasts a probe interval, stretched by a bad awareness score to at most
+    1. A prober reaches every target within 2(n − 1) − 1 probe intervals: the target may be first in one round
+       and last in the next.
+    2. The failed probe lasts one probe interval, which a bad awareness score stretches to at most
        `awareness_max_multiplier` intervals.
-    3. The suspicion lasts at most its maximum, which applies if nobody confirms it.
-    4. The news spreads, by a push/pull if its broadcasts ran out.
-    5. A push/pull says no more than that the member is suspect, so that a node which had heard nothing before
-       waits through a suspicion of its own.
+    3. The suspicion lasts at most the maximum suspicion timeout.
+    4. The update is disseminated, by a push/pull if its broadcasts ran out.
+    5. A push/pull only makes the member suspect, so a node that learns of the failure that way waits for a
+       suspicion timeout of its own.
 
     Source: SWIM section 4.3 (round robin), Lifeguard section IV, memberlist state.go.
     """
@@ -142,22 +146,23 @@ def detection_bound_ns(config: Config, n: int) -> int:
 
 
 def convergence_bound_ns(config: Config, n: int, cut_ns: int, dead: int = 0) -> int:
-    """Time from the heal of a cut into two parts until all live members see each other alive.
+    """Return the time from the healing of a two-way partition until all live members see each other as alive.
 
-    If the cut was shorter than a probe interval and the shortest suspicion, nobody was declared failed.
-    Suspects are probed like others and told of the suspicion, or at the latest buried and gossiped to: one
-    longest suspicion, then the dissemination of the refutation.
+    If the partition (`cut_ns`) was shorter than a probe interval plus the minimum suspicion timeout, no
+    member was declared failed. A suspect learns of the suspicion from a probe, or at the latest from gossip
+    after it is declared dead. The bound is one maximum suspicion timeout plus the dissemination of the
+    refutation.
 
-    Otherwise somebody has to speak to a member that it believes failed. Broadcasts do go to the dead for
-    `gossip_to_the_dead_ns`, and often heal a fresh cut within a second, but only while there are broadcasts,
-    so an observer cannot demand it. What is certain is Serf's reconnect: an attempt under way at the heal may
-    hang for `stream_timeout_ns`, the next starts `reconnect_interval_ns` later, and in the smaller part every
-    tick makes an attempt (failed ≥ alive). The members take turns, so that of these attempts one at most is
-    spent on each of those that are really `dead`. Over the one that succeeds each side learns that it is
-    thought dead; what follows is that each member is suspected, refutes, and the refutation is disseminated;
-    a suspicion that ran out before the refutation arrived is refuted once more.
+    After a longer partition, a node must contact a member that it considers failed. Gossip to the dead
+    (`gossip_to_the_dead_ns`) often does that within a second, but only while broadcasts are queued, so a
+    checker cannot rely on it. Only Serf's reconnect is guaranteed. An attempt in progress at the heal may
+    hang for `stream_timeout_ns`, and the next one starts `reconnect_interval_ns` later. On the smaller side
+    every tick makes an attempt (failed ≥ alive). Failed members are tried in turn, so each of the `dead`
+    members that really crashed wastes at most one attempt. In the successful push/pull, each side learns that
+    it is considered dead. Each member is then suspected and refutes, and the refutation is disseminated. If a
+    suspicion expires before the refutation arrives, the member refutes again.
 
-    Source: serf.go `reconnect`, but for the turns.
+    Source: serf.go `reconnect`, which picks failed members at random rather than in turn.
     """
     refuted = suspicion_timeout_max_ns(config, n) + dissemination_bound_ns(config, n)
     shortest_death_ns = config.probe_interval_ns + suspicion_timeout_min_ns(

@@ -1,4 +1,4 @@
-"""What agents ask each other about the keys of their pool: the queries by which a keyring is changed.
+"""The internal Serf queries that list and change the keyrings of a pool.
 
 Source: serf keymanager.go, internal_query.go.
 """
@@ -17,23 +17,23 @@ LIST, INSTALL, USE, REMOVE = ("_serf_list-keys", "_serf_install-key", "_serf_use
 """The names of the queries."""
 
 CHANGES = {INSTALL: Keyring.with_key, USE: Keyring.using, REMOVE: Keyring.without}
-"""The keyring as it has to be after a query, by its name. They raise KeyRefused."""
+"""For each query name, the function that returns the changed keyring or raises KeyRefused."""
 
 _REQUEST, _RESPONSE = b"\x07", b"\x08"
 
 KEYS_TOLD_MAX = 14
-"""So many fit into an answer, however long they are, and whatever the node is called. (Serf tries.)"""
+"""The number of keys that always fit into a response. (Serf finds the limit by trial.)"""
 
 
 @dataclass(frozen=True, slots=True)
 class KeyReport:
-    """One agent's answer."""
+    """One agent's response to a keyring query."""
 
     succeeded: bool
     message: str = ""
-    """What went wrong, or is to be known."""
+    """An error or a warning; empty if there is none."""
     keys: tuple[str, ...] = ()
-    """In base64, if that was the question."""
+    """The installed keys in base64. Only the response to a list query has them."""
     primary: str = ""
 
 
@@ -42,7 +42,7 @@ def encode_request(key: bytes) -> bytes:
 
 
 def decode_request(payload: bytes) -> bytes:
-    """The key. Raises Malformed."""
+    """Return the key in a keyring query's payload. Raises Malformed."""
     if payload[:1] != _REQUEST:
         raise Malformed("a query about keys without one")
     return Fields("key request", wire.unpack(payload[1:])).octets("Key", wire.PACKET_BYTES_MAX)
@@ -59,7 +59,7 @@ def encode_report(report: KeyReport) -> bytes:
 
 
 def decode_report(payload: bytes) -> KeyReport:
-    """Raises Malformed."""
+    """Decode the response to a keyring query. Raises Malformed."""
     if payload[:1] != _RESPONSE:
         raise Malformed("it says nothing of keys")
     fields = Fields("key response", wire.unpack(payload[1:]))
@@ -71,7 +71,7 @@ def decode_report(payload: bytes) -> KeyReport:
 
 
 def report(keyring: Keyring) -> KeyReport:
-    """All keys, or as many as can be told."""
+    """Return the response to a list query, truncated to `KEYS_TOLD_MAX` keys."""
     keys = [b64encode(key).decode() for key in keyring.keys]
     message = ""
     if len(keys) > KEYS_TOLD_MAX:

@@ -1,12 +1,12 @@
-"""A dictionary of members, the unchanged part of which many agents in one process share.
+"""A copy-on-write dictionary, with which the agents of one process share their unchanged member records.
 
 Rules
 -----
-1. What was shared is never changed: whoever wants to change a value asks for its `own`, a copy.
-2. A deletion makes all the rest our own as well. It is rare, and needs no tombstones so.
+1. Shared values are never modified. To change a value, call `own` to get a private copy.
+2. A deletion copies all shared values. Deletions are rare, and this avoids tombstones.
 
-A lone agent shares nothing, and pays one failed look-up. Ten thousand agents that know each other would need
-a hundred million records, but for this.
+A single agent shares nothing, and pays one failed lookup. Without sharing, a simulation of ten thousand
+agents would need a hundred million records.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 
 class Layered(Generic[T]):
-    """Our own values over the shared ones, by name."""
+    """A dictionary by name in which private values override a shared, read-only mapping."""
 
     def __init__(self, shared: Mapping[str, T]) -> None:
         self._shared = shared
@@ -37,7 +37,7 @@ class Layered(Generic[T]):
         yield from (name for name in self._own if name not in self._shared)
 
     def get(self, name: str) -> T | None:
-        """To look at only."""
+        """Return the value for `name`, or None. The value may be shared, so do not modify it."""
         own = self._own.get(name)
         return own if own is not None else self._shared.get(name)
 
@@ -48,14 +48,14 @@ class Layered(Generic[T]):
         return value
 
     def own(self, name: str) -> T:
-        """To change: from now on this value is ours alone."""
+        """Return the value for `name` for modification, copying it first if it is shared."""
         own = self._own.get(name)
         if own is None:
             own = self._own[name] = copy.copy(self._shared[name])
         return own
 
     def values(self) -> list[T]:
-        """In the order of their coming: the shared ones first."""
+        """Return the values in insertion order, starting with the shared names."""
         return list({**self._shared, **self._own}.values())
 
     def __setitem__(self, name: str, value: T) -> None:

@@ -1,4 +1,4 @@
-"""Go's compress/lzw, reading only: memberlist compresses what it sends, and we need not.
+"""A decompressor for Go's compress/lzw. memberlist compresses its messages, but accepts uncompressed ones.
 
 Rules
 -----
@@ -20,7 +20,7 @@ _WIDTH_MAX = 12
 
 
 def decompress(data: bytes, size_max: int) -> bytes:
-    """The original bytes. Raises `Malformed` for an impossible code, no end, or over `size_max` bytes."""
+    """Decompress `data`. Raises `Malformed` for an invalid code, a missing end, or over `size_max` bytes."""
     output = bytearray()
     table: list[bytes] = []
     previous: bytes | None = None
@@ -62,5 +62,5 @@ def decompress(data: bytes, size_max: int) -> bytes:
 
 
 def _width(entries: int) -> int:
-    """How many bits the next code has, given the table's entries."""
+    """Return the width in bits of the next code, given the number of table entries."""
     return min(_WIDTH_MAX, max(9, (_END + 1 + entries).bit_length()))

@@ -1,18 +1,18 @@
-"""memberlist: SWIM's failure detector with Lifeguard's refinements, gossip and anti-entropy, on a schedule.
+"""The memberlist protocol: SWIM's failure detector with Lifeguard's extensions, gossip and anti-entropy.
 
 Rules
 -----
-1. One probe at a time: a ping; after `probe_timeout_ns` without its ack, `indirect_checks` others are asked
-   to ping as well and a stream is tried. If nothing has come by the end of the probe interval, the target is
-   suspect.
-2. The probe interval is stretched by our awareness score. A probe that succeeds lowers the score; one that
-   fails raises it by the nacks that were missing: helpers that did not even say "no" put the blame on us.
-3. Acks and nacks belong to a probe by sequence number, never by sender.
-4. Whatever is sent carries along as many broadcasts as fit. Gossip takes what is left to a few random
-   members, also to the recently dead, who may refute.
-5. Push/pull exchanges everything with one random member now and then, for what the broadcasts missed.
+1. One probe runs at a time, and starts with a ping. Without an ack after `probe_timeout_ns`, the node asks
+   `indirect_checks` other members (the helpers) to ping the target, and also pings it over TCP. If no ack has
+   arrived by the end of the probe interval, the target becomes suspect.
+2. The awareness score stretches the probe interval. A successful probe lowers the score. A failed probe
+   raises it by the number of missing nacks, because silent helpers suggest that the fault is local.
+3. Acks and nacks are matched to a probe by sequence number, never by sender.
+4. Outgoing packets piggyback as many broadcasts as fit. Each gossip tick sends queued broadcasts to a few
+   random members, including recently dead ones, so that they can refute.
+5. A periodic push/pull exchanges the full state with one random member, to repair missed broadcasts.
 
-Difference to memberlist 0.2: whoever missed our refutation is told again, by `_remind`.
+Difference from memberlist 0.2: `_remind` resends a refutation to an accuser that missed it.
 
 Sources: SWIM sections 3 and 4; Lifeguard section IV; memberlist state.go (`probeNode`, `gossip`, `pushPull`),
 net.go.
@@ -40,12 +40,12 @@ _PROTOCOL_STREAM_PING, _PROTOCOL_NACK, _PROTOCOL_CHECKSUM = 3, 4, 5
 
 @dataclass(slots=True, eq=False)
 class _Probe:
-    """The probe under way."""
+    """The state of the probe in progress."""
 
     sequence: int
     target: Node
     incarnation: int
-    """As known at its start: if the target refutes meanwhile, the accusation is void."""
+    """The target's incarnation when the probe began. A refutation since then overrides the suspicion."""
     sent_ns: int
     deadline_ns: int
     helpers_timer: Timer
@@ -57,28 +57,28 @@ class _Probe:
 
 @dataclass(slots=True, eq=False)
 class _Relay:
-    """A ping that we sent for somebody else."""
+    """A pending ping that this node sent on behalf of another member's indirect probe."""
 
     requester: Address
     requester_name: str
     sequence: int
-    """The requester's."""
+    """The sequence number of the requester's probe."""
     timer: Timer
 
 
 @dataclass(frozen=True, slots=True)
 class _Stream:
-    """A stream that we opened."""
+    """An outgoing TCP exchange that awaits its response."""
 
     address: Address
     reply: Callable[[wire.StreamMessage], str]
-    """Takes in the answer; returns what is wrong with it, or nothing."""
+    """Handles the response, and returns an error message or ""."""
     done: Callable[[str], None]
-    """Called at the end with an error, or nothing."""
+    """Called at the end of the exchange with an error message or ""."""
 
 
 class Memberlist(Swim):
-    """The protocol: timers, packets and streams. `Gossip` adds Serf and is what a shell uses."""
+    """The timers, packets and streams of the memberlist protocol. Shells use `Gossip`, which adds Serf."""
 
     def __init__(
         self, name: str, address: Address, meta: bytes, config: Config, random: random.Random, now_ns: int
@@ -91,17 +91,17 @@ class Memberlist(Swim):
         self._streams: dict[int, _Stream] = {}
         self._next_token = 0
         self._gossip_rested_ns: int | None = None
-        """Since when nothing was left to gossip."""
-        # Each ticker starts at a random moment, lest nodes that were started together act together for ever.
+        """When the gossip ticker was stopped for lack of broadcasts; None while it runs."""
+        # Each ticker starts at a random offset, so that nodes started together do not stay in lockstep.
         self._start_ticker(config.probe_interval_ns, self._probe_tick)
         self._start_ticker(config.gossip_interval_ns, self._gossip_tick)
         self._push_pull_timer = self._start_ticker(config.push_pull_interval_ns, self._push_pull_tick)
 
-    # --- the shell's side
+    # --- interface for the shell
 
     @property
     def deadline_ns(self) -> int:
-        """When `tick` is due next. Look again after every `take`."""
+        """When `tick` is next due. Read it again after every `take`."""
         return self._timers.deadline_ns
 
     @property
@@ -110,19 +110,19 @@ class Memberlist(Swim):
         return self._streams.keys()
 
     def take(self) -> list[Effect]:
-        """The effects since the last call, in order. Sets `deadline_ns` anew."""
+        """Return the effects since the last call, in order. This may change `deadline_ns`."""
         if self._gossip_rested_ns is not None and self._has_broadcasts():
             self._rest_no_more(self._gossip_rested_ns)
         effects, self._effects = self._effects, []
         return effects
 
     def tick(self, now_ns: int) -> None:
-        """Do what is due. Harmless when nothing is."""
+        """Advance the clock and run the expired timers. Early or repeated ticks are harmless."""
         self._advance(now_ns)
         self._timers.run(self._now)
 
     def datagram(self, data: bytes, source: Address, now_ns: int) -> None:
-        """A datagram came in. A malformed one is dropped, with a `Warned`."""
+        """Handle a received datagram. A malformed one is dropped with a warning."""
         self._advance(now_ns)
         try:
             messages = wire.decode_packet(data)
@@ -133,14 +133,16 @@ class Memberlist(Swim):
             self._receive(message, source)
 
     def stream_request(self, message: wire.StreamMessage, source: Address, now_ns: int) -> bytes:
-        """A whole message came on a stream that a peer opened: returns what to answer before closing it."""
+        """Handle the request on a stream that a peer opened, and return the response to send before
+        closing."""
         self._advance(now_ns)
         match message:
             case PushPull():
                 reply = self._push_pull(message.join)
                 error = self._take_in(message, source)
                 if error:
-                    # Who is refused tries again: it might take our state, and think that it has joined.
+                    # Respond with an error, so that the peer retries. Given our state, it would assume that
+                    # it had joined.
                     self._warn(f"refused the state of {source[0]}:{source[1]}: {error}")
                     return wire.encode(wire.ErrorReply(error))
                 return reply
@@ -156,13 +158,13 @@ class Memberlist(Swim):
                 assert_never(message)
 
     def stream_reply(self, token: int, message: wire.StreamMessage, now_ns: int) -> None:
-        """The answer on the stream opened for `OpenStream(token)`."""
+        """Handle the response on the stream of `OpenStream(token)`."""
         self._advance(now_ns)
         stream = self._streams.pop(token)
         stream.done(stream.reply(message))
 
     def stream_failed(self, token: int, reason: str, now_ns: int) -> None:
-        """No answer came on the stream opened for `OpenStream(token)`."""
+        """Record that the stream of `OpenStream(token)` ended without a response."""
         self._advance(now_ns)
         self._streams.pop(token).done(reason or "no answer")
 
@@ -170,7 +172,7 @@ class Memberlist(Swim):
         return self._timers.at(self._now + 1 + self._random.randrange(interval_ns), tick)
 
     def _acquaint(self, nodes: Mapping[str, Node]) -> None:
-        """Know these from now on, and push/pull as seldom as the oldest of so large a pool."""
+        """Add the shared `nodes` as live members, and rescale the push/pull interval to the new pool size."""
         self._table.acquaint(nodes)
         self._push_pull_timer.cancel()
         interval_ns = formulas.push_pull_interval_ns(self.config.push_pull_interval_ns, len(self._table))
@@ -179,31 +181,31 @@ class Memberlist(Swim):
     def _advance(self, now_ns: int) -> None:
         self._now = max(self._now, now_ns)
 
-    # --- the layer above
+    # --- hooks for Serf (memberlist's delegates)
 
     def _user_message(self, payload: bytes) -> None:
-        """A message of the layer above came in."""
+        """Handle a received user message. Serf overrides this hook."""
 
     def _user_state(self, join: bool) -> bytes:
-        """What the layer above adds to a push/pull."""
+        """Return the user state that Serf adds to a push/pull."""
         return b""
 
     def _merge_user_state(self, state: bytes, join: bool) -> None:
-        """What the other side's layer above added. Raises `Malformed`."""
+        """Merge the user state of a peer's push/pull. Raises `Malformed`."""
 
     def _user_broadcasts(self, bytes_free: int, count_max: int) -> list[bytes]:
-        """Whole user messages to fill the rest of a packet."""
+        """Return encoded user messages to fill the rest of a packet."""
         return []
 
     def _ack_payload(self) -> bytes:
-        """What the layer above tells whoever pings us."""
+        """Return the payload that Serf adds to this node's acks."""
         return b""
 
     def _on_ack(self, name: str, round_trip_ns: int, payload: bytes) -> None:
-        """A member has answered our ping itself, and what its layer above told with that."""
+        """Handle a member's direct ack, with its round-trip time and its payload."""
 
     def _has_broadcasts(self) -> bool:
-        """Whether there is anything to gossip."""
+        """Return whether any broadcast is queued."""
         return len(self._broadcasts) > 0
 
     # --- probing
@@ -234,8 +236,7 @@ class Memberlist(Swim):
         if target.state is ALIVE:
             self._send(target.address, ping, target)
         else:
-            # Lifeguard's buddy system: the suspect hears of it from whoever probes it, and can refute at
-            # once.
+            # Lifeguard's buddy system: the prober notifies the suspect, so that it can refute at once.
             suspicion = wire.encode(Suspect(target.incarnation, target.name, self.name))
             self._send_parts(target.address, [ping, suspicion], target)
 
@@ -243,7 +244,7 @@ class Memberlist(Swim):
         return Ping(sequence, target_name, self._me.address_bytes, self._me.port, self.name)
 
     def _ask_others(self) -> None:
-        """No ack in time: ask helpers to ping, and try a stream, which may pass where datagrams do not."""
+        """Handle a ping's timeout: probe indirectly, and ping over TCP, which may work where UDP does not."""
         probe = self._probe
         if probe is None:
             return
@@ -294,7 +295,7 @@ class Memberlist(Swim):
             self._start_probe()
 
     def _fail_probe(self) -> None:
-        """The end of the probe interval without an ack."""
+        """End a probe that got no UDP ack in time. Suspect the target unless it answered over TCP."""
         probe = self._probe
         if probe is None:
             return
@@ -302,12 +303,12 @@ class Memberlist(Swim):
             self._warn(f"reached {probe.target.name} by stream but not by datagrams: check the network")
             self._end_probe(probe, -1)
             return
-        # Without helpers that could say no, any failed probe counts against us.
+        # If no helper can send a nack, every failed probe raises the awareness score.
         missing = probe.nacks_expected - probe.nacks if probe.nacks_expected else 1
         self._end_probe(probe, missing)
         self._suspect(Suspect(probe.incarnation, probe.target.name, self.name))
 
-    # --- packets in
+    # --- incoming packets
 
     def _receive(self, message: wire.PacketMessage, source: Address) -> None:
         match message:
@@ -340,11 +341,14 @@ class Memberlist(Swim):
                 assert_never(message)
 
     def _objections(self, alive: Iterable[tuple[str, bytes]]) -> Mapping[str, str]:
-        """Whom the layer above does not want, and why, of these members: it is told names and meta data."""
+        """Return the reason, by name, for each of these (name, metadata) members that must be rejected."""
         return {}
 
     def _is_from_the_past(self, name: str, news: wire.Alive | wire.NodeState) -> bool:
-        """What a member was before it announced something else: it changes nothing, and is not judged."""
+        """Return whether an update has an older incarnation than the known member at the same address.
+
+        Such an update changes nothing, so it is not checked for conflicts.
+        """
         known = self._table.get(name)
         return (
             known is not None
@@ -353,8 +357,11 @@ class Memberlist(Swim):
         )
 
     def _part_with(self, news: wire.Alive | wire.NodeState) -> None:
-        """Who is somebody else now, whom we cannot take, is no more who he was: that may be what is in the
-        way, as where two have exchanged their disks. Somebody else's name elsewhere says nothing of ours."""
+        """Declare a known member dead if a rejected update shows that its metadata changed.
+
+        The old record is obsolete and may itself cause the conflict, for example when two nodes have swapped
+        disks. An update from another address says nothing about the known member.
+        """
         name = news.node if isinstance(news, wire.Alive) else news.name
         known = self._table.get(name)
         if known is None or known is self._me or known.gone or known.meta == news.meta:
@@ -363,16 +370,17 @@ class Memberlist(Swim):
             self._dead(wire.Dead(known.incarnation, name, self.name))
 
     def _remind(self, accuser: str, source: Address) -> None:
-        """Tell our refutation again to who probes us as a suspect at an old incarnation, having missed it.
+        """Resend this node's refutation to a prober that still suspects it at an old incarnation.
 
-        Our acks would not clear us there, so that it would bury us when its suspicion times out.
+        Acks do not clear a suspicion, so the prober would otherwise declare this node dead.
         """
         node = self._table.get(accuser)
         if node is not None and node.address == source and not self._leaving:
             self._send(source, wire.encode(self._own_alive()), node)
 
     def _is_for_us(self, ping: Ping, source: Address) -> bool:
-        """A ping for a name that had our address before must not be answered: its owner is dead."""
+        """Return whether the ping names this node. Acking for an earlier owner of the address hides its
+        death."""
         if ping.node in ("", self.name):
             return True
         self._warn(f"ping for {ping.node} from {source[0]}:{source[1]}")
@@ -384,7 +392,7 @@ class Memberlist(Swim):
             self._send(_origin(ping, source), wire.encode(ack), self._table.get(ping.source_node))
 
     def _relay_ping(self, request: IndirectPing, source: Address) -> None:
-        """Ping for somebody else, under a sequence number of ours."""
+        """Ping the target of another member's indirect probe, using a local sequence number."""
         sequence = self._new_sequence()
         self._relays[sequence] = _Relay(
             requester=_origin(request, source),
@@ -407,7 +415,7 @@ class Memberlist(Swim):
         probe = self._probe
         if probe is not None and probe.sequence == ack.sequence:
             round_trip_ns = self._now - probe.sent_ns
-            if round_trip_ns < self.config.probe_timeout_ns:  # later it may have come by way of a helper
+            if round_trip_ns < self.config.probe_timeout_ns:  # A later ack may have come through a helper.
                 self._on_ack(probe.target.name, round_trip_ns, ack.payload)
             self._end_probe(probe, -1)
             return
@@ -421,10 +429,10 @@ class Memberlist(Swim):
         self._sequence = (self._sequence + 1) & 0xFFFF_FFFF
         return self._sequence
 
-    # --- packets out
+    # --- outgoing packets
 
     def _send(self, to: Address, message: bytes, node: Node | None) -> None:
-        """One message, and what broadcasts fit behind it. `node` is who lives there, if known."""
+        """Send a message with piggybacked broadcasts. `node` is the member at that address, if known."""
         bytes_free = self.config.packet_bytes_max - 2 * wire.COMPOUND_OVERHEAD - len(message)
         broadcasts = self._take_broadcasts(bytes_free, wire.COMPOUND_PARTS_MAX - 1)
         self._send_parts(to, [message, *broadcasts], node)
@@ -458,7 +466,7 @@ class Memberlist(Swim):
             self._send_parts(node.address, parts, node)
 
     def _rest_no_more(self, since_ns: int) -> None:
-        """There is something to gossip again: at the next moment at which it was due all the same."""
+        """Restart the gossip ticker, in phase with its last tick at `since_ns`."""
         interval_ns = self.config.gossip_interval_ns
         due_ns = since_ns + ((self._now - since_ns) // interval_ns + 1) * interval_ns
         self._timers.at(due_ns, self._gossip_tick)
@@ -484,7 +492,7 @@ class Memberlist(Swim):
             self._warn(f"push/pull with {name} failed: {error}")
 
     def _start_push_pull(self, address: Address, join: bool, done: Callable[[str], None]) -> None:
-        """Exchange states with whoever lives at the address."""
+        """Start a full state exchange with the node at `address`."""
         timeout_ns = self.config.stream_timeout_ns
         reply = partial(self._push_pull_reply, address)
         self._open_stream(address, self._push_pull(join), timeout_ns, reply=reply, done=done)
@@ -497,12 +505,12 @@ class Memberlist(Swim):
         return self._take_in(message, address)
 
     def _push_pull(self, join: bool) -> bytes:
-        """Our state, encoded."""
+        """Return this node's full state, encoded as a push/pull message."""
         nodes = tuple(node.to_wire() for node in self._table.nodes())
         return wire.encode(PushPull(join, nodes, self._user_state(join)))
 
     def _take_in(self, state: PushPull, source: Address) -> str:
-        """Merge the state of whoever is there; returns why not, if not."""
+        """Merge a peer's push/pull state. Return the reason if it is refused, and "" otherwise."""
         error = self._incompatibility(state.nodes)
         if error:
             return error
@@ -515,11 +523,11 @@ class Memberlist(Swim):
             else []
         )
         for node in alive:
-            # Who asks knows what it is: it may be at a lower incarnation because it has begun anew.
+            # The sender's own entry is never stale: a restart may have lowered its incarnation.
             if node.name in unwanted and node not in there and self._is_from_the_past(node.name, node):
                 del unwanted[node.name]
         if unwanted:
-            # One that is not wanted is no reason to be without the others, unless it is who asks.
+            # Refuse the whole state only if the sender is rejected. Otherwise skip the rejected members.
             if all(node.name in unwanted for node in there):
                 return next(iter(unwanted.values()))
             for node in alive:
@@ -548,7 +556,7 @@ class Memberlist(Swim):
 
 
 def _origin(message: Ping | IndirectPing, source: Address) -> Address:
-    """Where the answer goes: what the message says, or else where the packet came from."""
+    """Return the reply address in the message, or the packet's source if the message has none."""
     if message.source_address and message.source_port:
         return wire.address_of(message.source_address, message.source_port)
     return source

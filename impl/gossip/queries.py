@@ -1,7 +1,7 @@
-"""Serf's queries: asked of all agents at once, and answered to whoever asks.
+"""Serf queries: requests that are broadcast to all agents, which respond directly to the originator.
 
-Each query is passed on once, and acked if that is wanted. What else there is to say to it the shell knows. An
-answer goes straight to who asked, and, if that is wanted, by way of some others too, in case it is lost.
+An agent rebroadcasts each query once, and acks it on request. The shell provides the response. If the query
+has a relay factor, other members also relay the response, in case the direct one is lost.
 
 Source: serf.go (`Query`, `handleQuery`, `handleQueryResponse`), query.go (`shouldProcessQuery`,
 `relayResponse`), messages.go.
@@ -22,9 +22,9 @@ from .errors import Malformed
 from .wire import Fields
 
 KIND, RESPONSE, RELAY = b"\x04", b"\x05", b"\x09"
-"""Of the payloads of user messages."""
+"""The type bytes of a query, a response and a relayed response."""
 BYTES_MAX = 1024
-"""Of a query, and of an answer (Serf: QuerySizeLimit, QueryResponseSizeLimit)."""
+"""The size limit of a query and of a response (Serf: QuerySizeLimit, QueryResponseSizeLimit)."""
 _ACK, _NO_BROADCAST = 1, 2
 _ONLY_NODES, _ONLY_TAG = 0, 1
 _LAMPORT_MAX = 0xFFFF_FFFF_FFFF_FFFF
@@ -32,7 +32,7 @@ _LAMPORT_MAX = 0xFFFF_FFFF_FFFF_FFFF
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """What one agent says to a query."""
+    """One agent's response to a query, or its ack."""
 
     lamport_time: int
     id: int
@@ -42,7 +42,7 @@ class Response:
 
 
 def spreads(query: Query) -> bool:
-    """Whether it is meant for others as well."""
+    """Return whether the query should be rebroadcast."""
     return not query.flags & _NO_BROADCAST
 
 
@@ -51,12 +51,12 @@ def wants_ack(query: Query) -> bool:
 
 
 def is_for(query: Query, name: str, tags: Mapping[str, str]) -> bool:
-    """Whether the agent is asked. Raises Malformed."""
+    """Return whether the agent with this name and these tags passes the query's filters. Raises Malformed."""
     return all(_wants(one, name, tags) for one in query.filters)
 
 
 def encode(query: Query, timeout_ns: int) -> bytes:
-    """As the payload of a user message."""
+    """Encode a query as the payload of a user message."""
     fields = {
         "LTime": query.lamport_time,
         "ID": query.id,
@@ -74,7 +74,7 @@ def encode(query: Query, timeout_ns: int) -> bytes:
 
 
 def decode(payload: bytes) -> Query:
-    """Raises Malformed."""
+    """Decode a query from the payload of a user message. Raises Malformed."""
     fields = Fields("query", wire.unpack(payload[1:]))
     filters = fields.raw("Filters") or []
     if not isinstance(filters, list) or not all(isinstance(one, bytes) and one for one in filters):
@@ -93,7 +93,7 @@ def decode(payload: bytes) -> Query:
 
 
 def encode_response(response: Response) -> bytes:
-    """As the payload of a user message."""
+    """Encode a response as the payload of a user message."""
     fields = {
         "LTime": response.lamport_time,
         "ID": response.id,
@@ -105,7 +105,7 @@ def encode_response(response: Response) -> bytes:
 
 
 def decode_response(payload: bytes) -> Response:
-    """Raises Malformed."""
+    """Decode a response from the payload of a user message. Raises Malformed."""
     fields = Fields("answer to a query", wire.unpack(payload[1:]))
     return Response(
         fields.integer("LTime", _LAMPORT_MAX),
@@ -117,13 +117,13 @@ def decode_response(payload: bytes) -> Response:
 
 
 def encode_relay(to: Address, name: str, message: bytes) -> bytes:
-    """A message for somebody else, as the payload of a user message."""
+    """Encode a request to relay `message` to the member `name` at the address `to`."""
     address = {"IP": wire.address_bytes(to[0]), "Port": to[1], "Zone": ""}
     return RELAY + wire.pack({"DestAddr": address, "DestName": name}) + message
 
 
 def decode_relay(payload: bytes) -> tuple[Address, str, bytes]:
-    """To whom, by address and name, and what. Raises Malformed."""
+    """Return the destination address, destination name and message of a relay request. Raises Malformed."""
     unpacker = msgpack.Unpacker(raw=True, max_buffer_size=wire.PACKET_BYTES_MAX)
     try:
         unpacker.feed(payload[1:])
@@ -136,7 +136,7 @@ def decode_relay(payload: bytes) -> tuple[Address, str, bytes]:
 
 
 def _wants(which: bytes, name: str, tags: Mapping[str, str]) -> bool:
-    """Whether a filter takes the agent."""
+    """Return whether the agent passes one encoded node or tag filter."""
     said = wire.unpack(which[1:])
     if which[0] == _ONLY_NODES and isinstance(said, list):
         return name.encode() in said
@@ -150,15 +150,15 @@ def _wants(which: bytes, name: str, tags: Mapping[str, str]) -> bool:
 
 
 class Asked:
-    """The queries that came lately, so that each is news but once."""
+    """A ring buffer of recent queries, which detects duplicates."""
 
     def __init__(self, size: int) -> None:
         self._size = size
         self._seen: dict[int, tuple[int, frozenset[int]]] = {}
-        """By time modulo size: the time, and the ids of its queries."""
+        """Maps a Lamport time modulo the buffer size to that time and the ids of its queries."""
 
     def is_news(self, query: Query, latest: int) -> bool:
-        """`latest`: the present time of the queries' clock."""
+        """Record the query, and return whether it is new and recent. `latest` is the query clock's time."""
         if query.lamport_time < latest - self._size:
             return False
         place = query.lamport_time % self._size

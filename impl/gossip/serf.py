@@ -1,18 +1,20 @@
-"""Serf: what tells leaving from failing, on top of memberlist; and the object that the shell drives.
+"""Serf, on top of memberlist: graceful leaves, user events and queries. `Gossip` is the shell's interface.
 
 Rules
 -----
-1. A member is alive, leaving, left or failed. Alive with a leave intent is leaving; whoever is then gone has
-   left, and whoever is gone without one has failed. Failed with a leave intent (`force_leave`) has left.
-2. Intents are ordered by a Lamport clock: one that is not newer than the member's last is void. An intent
-   about somebody unknown is kept for a while, for it may overtake the news that there is such a member.
-3. A leave intent about us while we stay is answered with a newer join intent.
-4. Failed members are tried again now and then, until they are forgotten; members that left are not.
-5. User events are delivered once each, in no order.
-6. Acks tell where a member is, and how long they take is how far: `coordinates`.
-7. Queries are passed on, acked and answered: `queries`.
+1. A member is alive, leaving, left or failed. A leave intent turns alive into leaving. When memberlist
+   reports a member gone, it has left if it was leaving, and has failed otherwise. A leave intent
+   (`force_leave`) turns failed into left.
+2. A Lamport clock orders the intents. An intent that is not newer than the member's last one is ignored. An
+   intent for an unknown member is buffered for a while, because it may arrive before the alive message.
+3. An agent that is not leaving refutes a leave intent about itself with a newer join intent.
+4. Agents periodically try to reconnect to failed members until these are reaped, but not to members that
+   left.
+5. Each user event is delivered once, in no particular order.
+6. Acks carry network coordinates, and their round-trip times update this agent's: see `coordinates`.
+7. Queries are rebroadcast, acked and answered: see `queries`.
 
-Difference to Serf 0.9: death announced by the member itself is leaving even if its leave intent was lost.
+Difference from Serf 0.9: a member that announces its own death has left, even if its leave intent was lost.
 
 Source: serf.go (`handleNodeJoin`, `handleNodeLeave`, `handleNodeLeaveIntent`, `reconnect`, `reap`, `Leave`),
 delegate.go (`LocalState`, `MergeRemoteState`), ping_delegate.go, lamport.go.
@@ -58,14 +60,14 @@ _PROTOCOL_RELAY = 5
 _Phase = Literal["member", "leaving", "lingering", "left"]
 
 LAMPORT_STEP_MAX = 2**32
-"""How far one message can advance a clock. A clock beyond 64 bits could not be sent any more."""
+"""The most that one message can advance a Lamport clock. A clock beyond 64 bits could not be encoded."""
 
 
 class LamportClock:
-    """Serf's: one ahead of everything it has seen."""
+    """A Lamport clock whose time is greater than the times that it has witnessed."""
 
     def __init__(self) -> None:
-        # One, because zero is the status time of members about which there was no intent yet.
+        # Start at 1, because 0 is the status time of a member without any intent.
         self.time = 1
 
     def witness(self, time: int) -> None:
@@ -88,12 +90,12 @@ class _Record:
     status_time: int
     changed_ns: int
     tried_ns: int = 0
-    """When this agent last tried to reach it; 0: not since it failed."""
+    """When this agent last tried to reconnect to the member; 0 if it has not since the member failed."""
 
 
 @dataclass(frozen=True, slots=True)
 class _KeptIntent:
-    """The newest intent about somebody unknown."""
+    """The newest buffered intent for a member that is not known yet."""
 
     intent: JoinIntent | LeaveIntent
     received_ns: int
@@ -101,7 +103,7 @@ class _KeptIntent:
 
 @dataclass(slots=True)
 class _Joining:
-    """One call of `join`."""
+    """The progress of one call of `Gossip.join`."""
 
     pending: int
     succeeded: bool = False
@@ -109,7 +111,7 @@ class _Joining:
 
 @dataclass(slots=True)
 class _Question:
-    """A query of ours that is still open."""
+    """A query from this agent that is still collecting responses."""
 
     lamport_time: int
     asked: int
@@ -118,9 +120,9 @@ class _Question:
 
 
 class Gossip(Memberlist):
-    """One agent's part in a gossip pool.
+    """One agent's Serf instance in a gossip pool.
 
-    Raises `InvalidName`, or `TooLarge` for the tags; ValueError if the address is not an IPv4 one.
+    The constructor raises `InvalidName`, `TooLarge` for the tags, or ValueError for an invalid IP address.
     """
 
     def __init__(
@@ -135,7 +137,7 @@ class Gossip(Memberlist):
         if not name or len(name.encode()) > NAME_BYTES_MAX or not name.isprintable():
             raise InvalidName(f"node name {name!r} must be 1 to {NAME_BYTES_MAX} printable bytes")
         self.objections: Callable[[Mapping[str, Mapping[str, str]]], Mapping[str, str]] = lambda news: {}
-        """Whom the layer above does not want, and why, of members whose tags it is told by their names."""
+        """A callback that vets new and changed members. It maps {name: tags} to {rejected name: reason}."""
         super().__init__(name, address, serf_messages.encode_tags(tags), config, random, now_ns)
         self._clock, self._event_clock, self._query_clock = LamportClock(), LamportClock(), LamportClock()
         self._records: Layered[_Record] = Layered({})
@@ -156,7 +158,7 @@ class Gossip(Memberlist):
         self._timers.at(now_ns + config.reap_interval_ns, self._reap_tick)
         self._timers.at(now_ns + config.reconnect_interval_ns, self._reconnect_tick)
 
-    # --- the shell's side
+    # --- interface for the shell
 
     def _objections(self, alive: Iterable[tuple[str, bytes]]) -> Mapping[str, str]:
         news = {}
@@ -170,25 +172,25 @@ class Gossip(Memberlist):
         return self.objections(news) if news else {}
 
     def members(self) -> list[Member]:
-        """Everyone known, ourselves included, sorted by name."""
+        """Return all known members, including this agent, sorted by name."""
         return [self._member(self._records[name]) for name in sorted(self._records)]
 
     def member(self, name: str) -> Member | None:
-        """One of them, None if there is no such."""
+        """Return the member with this name, or None if it is unknown."""
         record = self._records.get(name)
         return None if record is None else self._member(record)
 
     @property
     def coordinate(self) -> Coordinate:
-        """Where we are, as far as we know."""
+        """This agent's current network coordinate."""
         return self._coordinates.own
 
     def coordinate_of(self, name: str) -> Coordinate | None:
-        """Where a member said that it is when we last probed it; None if it never did."""
+        """Return the coordinate that a member reported in its last ack, or None if it has reported none."""
         return self._coordinates.get(name)
 
     def join(self, addresses: Sequence[Address], now_ns: int) -> None:
-        """Exchange states with each address; one `JoinFinished` for each follows.
+        """Join the pool by a push/pull with each address. One `JoinFinished` per address follows.
 
         User events from before the join are not delivered.
         """
@@ -202,10 +204,11 @@ class Gossip(Memberlist):
             self._start_push_pull(address, join=True, done=partial(self._join_done, joining, address))
 
     def leave(self, now_ns: int) -> None:
-        """Tell the others that we go: the intent first, then our death; then stay up until that is known.
+        """Leave gracefully: broadcast a leave intent, then this agent's death, and wait for both to
+        propagate.
 
-        `LeaveFinished` follows within twice `broadcast_timeout_ns` and `leave_propagate_delay_ns`; at once if
-        there is nobody to tell. A further call does nothing. There is no way back: rejoin with a new object.
+        `LeaveFinished` follows within 2 × `broadcast_timeout_ns` + `leave_propagate_delay_ns`, or at once if
+        no other member is alive. Further calls do nothing. To rejoin, create a new `Gossip`.
         """
         self._advance(now_ns)
         if self._phase != "member":
@@ -221,9 +224,9 @@ class Gossip(Memberlist):
         self._queue(self._intents_queue, intent, on_done=self._depart)
 
     def force_leave(self, name: str, prune: bool, now_ns: int) -> bool:
-        """Turn a failed member into a left one everywhere, or with `prune` into nothing. False if unknown.
+        """Mark a failed member as left on all agents, or remove it with `prune`. Return whether it is known.
 
-        A member that is alive refutes it.
+        A member that is alive refutes the intent.
         """
         self._advance(now_ns)
         known = name in self._records
@@ -234,7 +237,7 @@ class Gossip(Memberlist):
         return known
 
     def set_tags(self, tags: Mapping[str, str], now_ns: int) -> None:
-        """Replace our tags and tell the others, unless we have left. Raises `TooLarge` above 512 bytes."""
+        """Replace and broadcast this agent's tags, unless it has left. Raises `TooLarge` above 512 bytes."""
         meta = serf_messages.encode_tags(tags)
         self._advance(now_ns)
         if self._leaving:
@@ -243,7 +246,7 @@ class Gossip(Memberlist):
         self._on_update(self._me)
 
     def fire(self, name: str, payload: bytes, coalesce: bool, now_ns: int) -> None:
-        """Send a user event to everyone, ourselves included. Raises `TooLarge`."""
+        """Send a user event to all members, including this agent. Raises `TooLarge`."""
         self._advance(now_ns)
         event = EventMessage(self._event_clock.time, name, payload, coalesce)
         size, size_max = len(serf_messages.encode(event)), self.config.user_event_bytes_max
@@ -254,9 +257,9 @@ class Gossip(Memberlist):
         self._queue(self._events_queue, event)
 
     def ask(self, name: str, payload: bytes, relay_factor: int, now_ns: int) -> int:
-        """Ask everyone, ourselves included. `Answers` follow with the number that this returns.
+        """Send a query to all members, including this agent, and return its id.
 
-        Raises `TooLarge`.
+        An `Answers` effect with that id follows. Raises `TooLarge`.
         """
         self._advance(now_ns)
         id_ = self._random.getrandbits(31)
@@ -273,11 +276,11 @@ class Gossip(Memberlist):
         return id_
 
     def answer(self, query: Query, payload: bytes, now_ns: int) -> None:
-        """Say this to whoever asked."""
+        """Send `payload` to the originator of `query` as this agent's response."""
         self._advance(now_ns)
         self._respond(query, queries.Response(query.lamport_time, query.id, self.name, payload))
 
-    # --- what memberlist tells us
+    # --- membership events from memberlist
 
     def _on_alive(self, node: Node) -> None:
         record = self._records.get(node.name)
@@ -367,13 +370,14 @@ class Gossip(Memberlist):
     # --- intents
 
     def _leave_intent(self, intent: LeaveIntent) -> bool:
-        """Take in a leave intent; whether it is news to be told on."""
+        """Apply a leave intent, and return whether to rebroadcast it."""
         self._clock.witness(intent.lamport_time)
         record = self._records.get(intent.node)
         if record is None:
             return self._keep(intent)
         if record.name == self.name and self._phase == "member":
-            # Of equal age it is somebody else's and may have come first elsewhere: answer that as well.
+            # An intent with an equal time is another agent's, and may have arrived first elsewhere. Refute it
+            # too.
             if intent.lamport_time >= record.status_time:
                 self._announce_join()
             return False
@@ -393,7 +397,7 @@ class Gossip(Memberlist):
         return True
 
     def _join_intent(self, intent: JoinIntent) -> bool:
-        """Take in a join intent; whether it is news to be told on."""
+        """Apply a join intent, and return whether to rebroadcast it."""
         self._clock.witness(intent.lamport_time)
         record = self._records.get(intent.node)
         if record is None:
@@ -404,7 +408,7 @@ class Gossip(Memberlist):
         record.status_time = intent.lamport_time
         if record.status == "leaving":
             record.status = "alive"
-            self._changed("updated", record)  # whoever asks only the living has to hear of it
+            self._changed("updated", record)  # Observers that list only alive members need this event.
         return True
 
     def _keep(self, intent: JoinIntent | LeaveIntent) -> bool:
@@ -415,13 +419,13 @@ class Gossip(Memberlist):
         return True
 
     def _announce_join(self) -> None:
-        """A join intent newer than everything we know of."""
+        """Broadcast a join intent for this agent that is newer than all known intents."""
         intent = JoinIntent(self._clock.time, self.name)
         self._join_intent(intent)
         self._queue(self._intents_queue, intent)
 
     def _prune(self, record: _Record) -> None:
-        """Forget a member, once it can have finished leaving."""
+        """Remove a member. If it is leaving, first give it time to finish."""
         if record.status == "leaving":
             delay_ns = self.config.broadcast_timeout_ns + self.config.leave_propagate_delay_ns
             self._timers.at(self._now + delay_ns, partial(self._prune_left, record))
@@ -450,7 +454,7 @@ class Gossip(Memberlist):
             self._announce_join()
 
     def _depart(self) -> None:
-        """Our leave intent has been told, or cannot be: announce our death."""
+        """Broadcast this agent's death, after its leave intent was sent or timed out."""
         if self._leaving:
             return
         self._leaving = True
@@ -464,7 +468,7 @@ class Gossip(Memberlist):
             self._leave_timer = self._timers.at(timeout_ns, self._on_departure_sent)
 
     def _on_departure_sent(self) -> None:
-        """Stay up a little longer, to answer the probes of those who have not heard."""
+        """Stay up for the propagation delay, to ack probes from members that have not seen the leave yet."""
         if self._phase == "leaving":
             self._phase = "lingering"
             self._cancel_leave_timer()
@@ -481,7 +485,7 @@ class Gossip(Memberlist):
     # --- tickers
 
     def _reap_tick(self) -> None:
-        """Forget members that failed or left long ago, and intents of members that never came."""
+        """Remove members that failed or left long ago, and expired buffered intents."""
         self._timers.at(self._now + self.config.reap_interval_ns, self._reap_tick)
         for gone, timeout_ns in (
             (self._failed, self.config.reconnect_timeout_ns),
@@ -495,10 +499,10 @@ class Gossip(Memberlist):
         }
 
     def _reconnect_tick(self) -> None:
-        """Try a failed member, so often that all of us together try each about once per interval.
+        """Try to reconnect to a failed member, with the probability of `formulas.reconnect_probability`.
 
-        One of those whose last attempt is the longest ago. (Serf takes any, and may so try a dead one again
-        and again while one that is alive, and as alone as this agent, waits.)
+        Choose among the least recently tried members. (Serf chooses among all, so it may try a crashed member
+        repeatedly while a live but isolated one waits.)
         """
         alive = len(self._records) - len(self._failed) - len(self._left)
         chance = formulas.reconnect_probability(len(self._failed), alive)
@@ -512,7 +516,8 @@ class Gossip(Memberlist):
         self._start_push_pull(record.address, join=True, done=self._reconnect_later)
 
     def _reconnect_later(self, error: str) -> None:
-        """The interval begins when the attempt has ended. That one failed is no news: the member has."""
+        """Schedule the next reconnect tick. `error` is ignored, because a failed member is expected to be
+        unreachable."""
         self._timers.at(self._now + self.config.reconnect_interval_ns, self._reconnect_tick)
 
     # --- pings
@@ -537,7 +542,7 @@ class Gossip(Memberlist):
         queue.add(wire.encode(wire.User(serf_messages.encode(message))), on_done=on_done)
 
     def _query(self, payload: bytes) -> None:
-        """Pass it on once, and hear it if it is for us. Raises Malformed."""
+        """Rebroadcast a new query, and deliver it if this agent passes its filters. Raises Malformed."""
         query = queries.decode(payload)
         self._query_clock.witness(query.lamport_time)
         if not self._asked.is_news(query, self._query_clock.time):
@@ -550,7 +555,10 @@ class Gossip(Memberlist):
             self._effects.append(query)
 
     def _respond(self, query: Query, response: queries.Response) -> None:
-        """Straight to who asked, and by way of others, if they are so many (Serf: `relayResponse`)."""
+        """Send a response to the originator, also through relays if the pool has enough members.
+
+        Source: Serf's `relayResponse`.
+        """
         if query.asker == self._me.address:
             self._take_response(response)
             return
@@ -565,12 +573,12 @@ class Gossip(Memberlist):
         return node is not self._me and node.state is ALIVE and node.versions[1] >= _PROTOCOL_RELAY
 
     def _relay(self, payload: bytes) -> None:
-        """Pass an answer on to who asked. Raises Malformed."""
+        """Forward a relayed response to the query's originator. Raises Malformed."""
         to, name, message = queries.decode_relay(payload)
         self._send(to, wire.encode(wire.User(message)), self._table.get(name))
 
     def _take_response(self, response: queries.Response) -> None:
-        """One that comes late, or again, is no news."""
+        """Record a response to an open query. Acks, duplicates and late responses are ignored."""
         question = self._questions.get(response.id)
         if question is None or question.lamport_time != response.lamport_time or response.is_ack:
             return
@@ -622,7 +630,7 @@ class Gossip(Memberlist):
         return super()._has_broadcasts() or len(self._intents_queue) > 0 or len(self._events_queue) > 0
 
     def _event(self, event: EventMessage) -> bool:
-        """Deliver a user event unless it was before; whether it is news to be told on."""
+        """Deliver a user event unless it is a duplicate or too old, and return whether to rebroadcast it."""
         self._event_clock.witness(event.lamport_time)
         size = self.config.event_buffer
         if event.lamport_time < max(self._event_time_min, self._event_clock.time - size):
@@ -659,11 +667,11 @@ class Gossip(Memberlist):
             (self._event_clock, remote.event_time),
             (self._query_clock, remote.query_time),
         ):
-            # The clock's own value has not been used for a message yet.
+            # Subtract 1, because no message has used the peer's current time yet.
             clock.witness(time - 1)
         left = dict.fromkeys(remote.left)
         for name in left:
-            # The intent must have been newer than the member's last, or it would not have left.
+            # The leave intent must have been newer than the member's status time.
             time = min(remote.status_times.get(name, 0) + 1, serf_messages.LAMPORT_MAX)
             self._leave_intent(LeaveIntent(time, name))
         get, now = self._records.get, self._clock.time
@@ -681,9 +689,9 @@ class Gossip(Memberlist):
 
 
 def acquaint(cores: Sequence[Gossip]) -> None:
-    """Let agents of one process that know nobody yet know each other, as if they had joined long ago.
+    """Make new agents in one process members of one converged pool, without exchanging messages.
 
-    They share what they know until it changes, so that this takes much less than agents × members of memory.
+    The agents share their member records copy-on-write, so memory stays far below agents × members.
     """
     nodes = {core.name: copy.copy(core._me) for core in cores}
     records = {core.name: copy.copy(core._records[core.name]) for core in cores}

@@ -2,9 +2,9 @@
 
 Rules
 -----
-1. One type byte and a msgpack map, as memberlist's own messages; reading gives a value or raises `Malformed`.
-2. Tags are a member's meta data: the byte FF and a msgpack map; other meta data are the `role` of old agents.
-3. Queries, their answers and relays are in `queries`: `decode` gives None, as for what comes only in these.
+1. A message is one type byte and a msgpack map, as in memberlist. Decoding raises only `Malformed`.
+2. Tags are a member's metadata: the byte FF and a msgpack map. Other metadata is the `role` of an old agent.
+3. `queries` handles queries, responses and relays. `decode` returns None for these and their payload types.
 
 Source: serf/messages.go, serf/delegate.go, serf.go (`encodeTags`, `decodeTags`).
 """
@@ -35,17 +35,17 @@ class _Kind(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class LeaveIntent:
-    """`node` is about to leave, or somebody declared a failed one to have left."""
+    """An announcement that `node` is leaving, or that an operator has forced it to leave."""
 
     lamport_time: int
     node: str
     prune: bool = False
-    """Forget it at once."""
+    """Whether to remove the member at once instead of keeping it as left."""
 
 
 @dataclass(frozen=True, slots=True)
 class JoinIntent:
-    """`node` is in the cluster on purpose, as of this Lamport time."""
+    """An announcement that `node` has joined. It overrides leave intents with earlier Lamport times."""
 
     lamport_time: int
     node: str
@@ -71,7 +71,7 @@ class Events:
 
 @dataclass(frozen=True, slots=True)
 class UserState:
-    """What Serf adds to a push/pull."""
+    """The state that Serf adds to a push/pull."""
 
     lamport_time: int
     status_times: Mapping[str, int]
@@ -79,7 +79,7 @@ class UserState:
     left: tuple[str, ...]
     event_time: int
     events: tuple[Events | None, ...]
-    """The ring buffer of recent events, with its gaps."""
+    """The ring buffer of recent events, with None for empty slots."""
     query_time: int
 
 
@@ -87,7 +87,7 @@ Message = LeaveIntent | JoinIntent | EventMessage
 
 
 def encode(message: Message) -> bytes:
-    """The payload of a user message."""
+    """Encode a Serf message as the payload of a user message."""
     match message:
         case LeaveIntent():
             fields = {"LTime": message.lamport_time, "Node": message.node, "Prune": message.prune}
@@ -105,7 +105,7 @@ def encode(message: Message) -> bytes:
 
 
 def decode(data: bytes) -> Message | None:
-    """The message of a payload, None for kinds that are not for us. Raises `Malformed`."""
+    """Decode an intent or a user event, or return None for a query type. Raises `Malformed`."""
     if not data:
         raise Malformed("empty Serf message")
     match data[0]:
@@ -149,7 +149,7 @@ def encode_state(state: UserState) -> bytes:
 
 
 def decode_state(data: bytes) -> UserState:
-    """Raises `Malformed`."""
+    """Decode the user state of a push/pull. Raises `Malformed`."""
     if data[:1] != bytes((_Kind.PUSH_PULL,)):
         raise Malformed("user state is not Serf's push/pull")
     fields = Fields("Serf push/pull", wire.unpack(data[1:], _NODES_MAX))
@@ -169,7 +169,7 @@ def decode_state(data: bytes) -> UserState:
 
 
 def encode_tags(tags: Mapping[str, str]) -> bytes:
-    """Raises `TooLarge` above 512 bytes."""
+    """Encode tags as member metadata. Raises `TooLarge` above 512 bytes."""
     meta = bytes((_TAGS,)) + wire.pack(dict(tags))
     if len(meta) > wire.META_BYTES_MAX:
         raise TooLarge(f"tags take {len(meta)} bytes, {wire.META_BYTES_MAX} are allowed")
@@ -177,7 +177,7 @@ def encode_tags(tags: Mapping[str, str]) -> bytes:
 
 
 def decode_tags(meta: bytes) -> dict[str, str]:
-    """Raises `Malformed`."""
+    """Decode member metadata as tags. Raises `Malformed`."""
     if meta[:1] != bytes((_TAGS,)):
         return {"role": meta.decode(errors="replace")}
     value = wire.unpack(meta[1:])
@@ -190,7 +190,7 @@ def decode_tags(meta: bytes) -> dict[str, str]:
 
 
 def _decode_event_buffer(values: list[object]) -> tuple[Events | None, ...]:
-    if values.count(None) == len(values):  # as it nearly always is, all 512 of them
+    if values.count(None) == len(values):  # Fast path: usually all 512 slots are empty.
         return (None,) * len(values)
     return tuple(None if value is None else _decode_events(value) for value in values)
 

@@ -1,10 +1,10 @@
-"""Streams: one message each way, whose end is found by reading it, for memberlist writes no length in front.
+"""Incremental parsing of memberlist's TCP streams, which carry one message each way without a length prefix.
 
 Rules
 -----
-1. `feed` what arrives: None until the message is whole, then the message. Bytes behind it are ignored.
+1. `feed` returns None until the message is complete, and then the message. Trailing bytes are ignored.
 2. `Malformed` is raised as soon as the bytes cannot become a message.
-3. Memory is bounded by `wire.STREAM_BYTES_MAX`, and claimed as bytes arrive, not as headers promise.
+3. Memory is bounded by `wire.STREAM_BYTES_MAX`. It is allocated as bytes arrive, not from sizes in headers.
 
 Source: memberlist net.go `readStream`, `readRemoteState`, `readUserMsg`, `sendLocalState`.
 """
@@ -19,12 +19,12 @@ from .wire import Fields, Kind
 
 
 def encode_user(payload: bytes) -> bytes:
-    """A user message as streams carry it: with its length in front."""
+    """Encode a user message for a stream, with a header that gives its length."""
     return bytes((Kind.USER,)) + wire.pack({"UserMsgLen": len(payload)}) + payload
 
 
 class StreamReader:
-    """Finds the one message on a stream."""
+    """An incremental parser for the single message on a stream."""
 
     def __init__(self) -> None:
         self._kind: int | None = None
@@ -32,15 +32,15 @@ class StreamReader:
         self._received = 0
         self._header: Fields | None = None
         self._body = bytearray()
-        """Of a push/pull: what the unpacker was given,"""
+        """The bytes of a push/pull that were fed to the unpacker."""
         self._whole = 0
-        """and how much of that are whole values."""
+        """The offset in `_body` at which the last complete value ends."""
         self._nodes: list[wire.NodeState] = []
         self._tail: bytearray | None = None
         self._compressible = True
 
     def feed(self, data: bytes) -> wire.StreamMessage | None:
-        """Take the next bytes. Raises `Malformed`."""
+        """Add received bytes, and return the message once it is complete. Raises `Malformed`."""
         self._received += len(data)
         if self._received > wire.STREAM_BYTES_MAX:
             raise Malformed(f"stream of more than {wire.STREAM_BYTES_MAX} bytes")
@@ -111,7 +111,8 @@ class StreamReader:
         return self._header
 
     def _read_tail(self, name: str, field: str) -> bytes | None:
-        """The raw bytes at the end, as many as the header's `field` says."""
+        """Return the raw bytes that end the message, or None if incomplete. The header's `field` is their
+        size."""
         header = self._read_header(name)
         if header is None:
             return None
@@ -122,7 +123,7 @@ class StreamReader:
         return bytes(self._tail[:size]) if len(self._tail) >= size else None
 
     def _next(self) -> object:
-        """The next msgpack value, or `_MISSING` while it is not whole."""
+        """Return the next msgpack value, or `_MISSING` if it is incomplete."""
         try:
             return self._unpacker.unpack()
         except msgpack.OutOfData:
@@ -131,7 +132,7 @@ class StreamReader:
             raise Malformed(f"not msgpack: {str(error) or type(error).__name__}") from None
 
     def _next_undecoded(self) -> bytes | None:
-        """The bytes of the next msgpack value of a push/pull, None while it is not whole."""
+        """Return the bytes of a push/pull's next msgpack value, or None if it is incomplete."""
         try:
             self._unpacker.skip()
         except msgpack.OutOfData:

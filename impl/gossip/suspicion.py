@@ -1,4 +1,4 @@
-"""One suspicion: how long a suspect has, and how confirmations by others shorten it (Lifeguard).
+"""Lifeguard's dynamic suspicion timeout, which shrinks as other members confirm the suspicion.
 
 Source: Lifeguard section IV.B; memberlist suspicion.go.
 """
@@ -9,7 +9,7 @@ from . import formulas
 
 
 class Suspicion:
-    """Starts at the longest timeout and comes down to the shortest as `expected` others confirm."""
+    """The timeout of one suspicion. It falls from `max_ns` to `min_ns` as `expected` members confirm it."""
 
     def __init__(self, accuser: str, expected: int, min_ns: int, max_ns: int, now_ns: int) -> None:
         self._accusers = {accuser: None}
@@ -27,7 +27,7 @@ class Suspicion:
         )
 
     def confirm(self, accuser: str) -> bool:
-        """Whether this is news: another accuser, and not more of them than needed."""
+        """Count a confirmation and return True, unless the accuser is a duplicate or there are enough."""
         if self.confirmations >= self._expected or accuser in self._accusers:
             return False
         self._accusers[accuser] = None

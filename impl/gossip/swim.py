@@ -1,20 +1,20 @@
-"""SWIM's beliefs: who is alive, suspect, dead or gone, and which news overrides which.
+"""SWIM's member states (alive, suspect, dead, left), and the precedence of membership updates.
 
 Rules
 -----
-1. Incarnations order the news about a member; only the member itself makes new ones. Known at incarnation i:
-   alive needs j > i; suspect and dead need j ≥ i.
-2. A suspect is dead when its suspicion times out. Whoever is alive and hears that it is suspect or dead
-   refutes: it says alive with an incarnation above the accusation.
-3. Dead said by the member itself means left.
-4. What is news to us is broadcast on, once.
-5. A push/pull's word that someone is dead is no more than a suspicion: the other side of a healed partition
-   holds such beliefs of everyone here.
-6. A name belongs to the address where it lives; another address may have it when its owner left, or is dead
-   for longer than `dead_node_reclaim_ns`.
+1. Incarnation numbers order the updates about a member, and only that member increments its own. If it is
+   known at incarnation i, an alive update needs j > i, and a suspect or dead update needs j ≥ i.
+2. A suspect is declared dead when its suspicion times out. A live member that learns that it is suspect or
+   dead refutes the accusation: it broadcasts an alive update with a higher incarnation.
+3. A dead update from the member itself means that it left.
+4. Each accepted update is queued for rebroadcast once.
+5. A dead member in a push/pull only becomes suspect, because the other side of a healed partition considers
+   all members on this side dead.
+6. A name is bound to its member's address. Another address may take the name after the member has left, or
+   has been dead for longer than `dead_node_reclaim_ns`.
 
-Difference to memberlist 0.2: a suspicion or death at a higher incarnation is remembered also when the
-member is already suspect or dead, since otherwise an older `alive` could bring it back.
+Difference from memberlist 0.2: the higher incarnation of a suspect or dead update is recorded even if the
+member is already suspect or dead. Otherwise an older alive update could revive it.
 
 Sources: SWIM sections 4.1 and 4.2; Lifeguard section IV; memberlist state.go (`aliveNode`, `suspectNode`,
 `deadNode`, `refute`, `mergeState`, `verifyProtocol`).
@@ -40,26 +40,27 @@ from .timers import Timer, Timers
 from .wire import ALIVE, DEAD, LEFT, SUSPECT, Alive, Dead, NodeState, State, Suspect, Versions
 
 VERSIONS: Versions = (1, 5, 2, 2, 5, 5)
-"""memberlist's protocol 1 to 5, speaking 2; Serf's 2 to 5, speaking 5. As Serf 0.9 sends them."""
+"""The minimum, maximum and current versions of memberlist's protocol and of Serf's, as in Serf 0.9."""
 
 INCARNATION_MAX = 2**32 - 1
 
 INCARNATION_STEP_MAX = 2**16
-"""No news raise a member's incarnation by more. Whoever were accused at the last one could not refute it."""
+"""The most that one update can raise an incarnation. An accusation at INCARNATION_MAX could not be
+refuted."""
 
 News = TypeVar("News", Alive, Suspect, Dead)
 
 
 @dataclass(slots=True)
 class _Trial:
-    """A suspicion with the timer of its end."""
+    """A running suspicion and the timer for its timeout."""
 
     suspicion: Suspicion
     timer: Timer
 
 
 class Swim:
-    """The state, without any schedule. The layer above overrides the `_on_…` methods to hear of changes."""
+    """One node's view of the membership, without probing or I/O. Subclasses override the `_on_…` hooks."""
 
     def __init__(
         self, name: str, address: Address, meta: bytes, config: Config, random: random.Random, now_ns: int
@@ -81,12 +82,12 @@ class Swim:
 
     @property
     def now_ns(self) -> int:
-        """The latest time that it was told."""
+        """The latest time that the shell has passed in."""
         return self._now
 
     @property
     def incarnation(self) -> int:
-        """Our own, which only we increment."""
+        """This node's incarnation number."""
         return self._me.incarnation
 
     @property
@@ -94,27 +95,27 @@ class Swim:
         """Lifeguard's awareness: 0 is healthy, `awareness_max_multiplier - 1` is worst."""
         return self._health
 
-    # --- what the layer above may want to hear
+    # --- hooks for subclasses
 
     def _on_alive(self, node: Node) -> None:
-        """A new member, or one that was gone, is alive."""
+        """Handle a member that has joined, or has returned after being dead or left."""
 
     def _on_update(self, node: Node) -> None:
-        """A member has new meta data."""
+        """Handle a change of a member's metadata."""
 
     def _on_suspect(self, node: Node) -> None:
-        """A member is suspect."""
+        """Handle a member that has become suspect."""
 
     def _on_cleared(self, node: Node) -> None:
-        """A suspect is alive after all."""
+        """Handle a suspect that has refuted its suspicion."""
 
     def _on_gone(self, node: Node) -> None:
-        """A member is dead or left."""
+        """Handle a member that has died or left."""
 
     def _on_departure_sent(self) -> None:
-        """The news that we left have been sent as often as any."""
+        """Handle the last retransmission of this node's announcement that it left."""
 
-    # --- news
+    # --- membership updates
 
     def _alive(self, news: Alive) -> None:
         if news.node == self.name:
@@ -166,11 +167,11 @@ class Swim:
             self._on_update(node)
 
     def _alive_is_news(self, node: Node, news: Alive) -> bool:
-        """SWIM section 4.2: alive overrides only with a higher incarnation."""
+        """Return whether an alive update has a higher incarnation than the known one (SWIM section 4.2)."""
         return news.incarnation > node.incarnation
 
     def _alive_ourselves(self, news: Alive) -> None:
-        """Others' idea of us. It may be of our life before a restart, or of somebody with our name."""
+        """Handle an alive update about this node. It may predate a restart, or come from a name conflict."""
         if self._leaving or news.incarnation < self._me.incarnation:
             return
         if wire.address_of(news.address, news.port) != self._me.address:
@@ -182,14 +183,14 @@ class Swim:
             self._refute(news.incarnation)
 
     def _may_move(self, node: Node) -> bool:
-        """Rule 6."""
+        """Return whether another address may take the node's name (rule 6)."""
         reclaim_ns = self.config.dead_node_reclaim_ns
         if node.state is DEAD:
             return 0 < reclaim_ns < self._now - node.changed_ns
         return node.state is LEFT
 
     def _within_reach(self, news: News, node: Node) -> News:
-        """The news, at no higher incarnation than the member can have come to."""
+        """Return the update with its incarnation capped at `INCARNATION_STEP_MAX` above the known one."""
         highest = max(node.incarnation, 0) + INCARNATION_STEP_MAX
         if news.incarnation <= highest:
             return news
@@ -233,11 +234,11 @@ class Swim:
         self._on_suspect(node)
 
     def _convict(self, node: Node) -> None:
-        """A suspicion timed out."""
+        """Declare a suspect dead after its suspicion has timed out."""
         self._dead(Dead(node.incarnation, node.name, self.name))
 
     def _acquit(self, node: Node) -> None:
-        """End a suspicion, if there is one."""
+        """Cancel the node's suspicion, if it has one."""
         trial = self._trials.pop(node.name, None)
         if trial is not None:
             trial.timer.cancel()
@@ -261,21 +262,25 @@ class Swim:
         self._on_gone(node)
 
     def _accused(self, news: Suspect | Dead) -> None:
-        """We are alive. An old accusation is refuted already, unless we are out of its maker's reach."""
+        """Refute a suspect or dead update about this node, unless it is leaving.
+
+        An accusation at an older incarnation is already refuted, unless it is more than
+        `INCARNATION_STEP_MAX` behind, in which case the accuser has capped the earlier refutation.
+        """
         ahead = self._me.incarnation - news.incarnation
         if not self._leaving and not 0 < ahead <= INCARNATION_STEP_MAX:
             self._refute(news.incarnation)
 
     def _refute(self, accused_incarnation: int) -> None:
-        """Say that we are alive, above the accusation; that it was made speaks against our own health."""
+        """Broadcast an alive update above the accused incarnation, and raise the awareness score."""
         self._raise_incarnation(accused_incarnation)
         self._change_health(1)
         self._advertise()
 
-    # --- our own
+    # --- this node's own state
 
     def _advertise(self) -> None:
-        """Broadcast that we are alive, at our incarnation."""
+        """Broadcast an alive update with this node's current incarnation."""
         self._broadcast(self._own_alive())
 
     def _own_alive(self) -> Alive:
@@ -300,15 +305,15 @@ class Swim:
     def _warn(self, text: str) -> None:
         self._effects.append(Warned(text))
 
-    # --- whole states
+    # --- push/pull
 
     def _merge(self, nodes: Iterable[NodeState]) -> None:
-        """Take in the other side's beliefs of a push/pull."""
+        """Merge the member states of a peer's push/pull."""
         get = self._table.get
         for state in nodes:
             node = get(state.name)
             if node is not None and state.state is not SUSPECT and node.agrees(state):
-                continue  # nothing new: so it is with nearly all of a large pool
+                continue  # Fast path: in a large pool nearly all states are unchanged.
             match state.state:
                 case State.ALIVE:
                     self._alive(
@@ -329,13 +334,13 @@ class Swim:
                     self._suspect(Suspect(state.incarnation, state.name, self.name))
 
     def _merge_dead(self, state: NodeState) -> None:
-        """Rule 5."""
+        """Suspect a member that a push/pull reports as dead (rule 5)."""
         self._suspect(Suspect(state.incarnation, state.name, self.name))
 
     def _incompatibility(self, nodes: Iterable[NodeState]) -> str:
-        """Why these members and ours cannot all understand each other; empty if they can.
+        """Return why the protocol versions of `nodes` and the known members conflict, or "" if they do not.
 
-        Every live member must speak a version that all live members understand, of either protocol.
+        For both protocols, each live member's current version must be supported by all live members.
         """
         known = {state.versions: state.name for state in nodes if state.state is ALIVE}
         known |= {node.versions: node.name for node in self._table.nodes() if node.state is ALIVE}

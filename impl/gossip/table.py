@@ -1,15 +1,15 @@
-"""Everyone that memberlist knows of, in the order of probing.
+"""The table of the nodes that memberlist knows, in probe order.
 
 Rules
 -----
-1. The order is a random permutation, made anew in each round; a newcomer gets a random place in it, so that
-   detection takes no longer for it than for others (SWIM section 4.3). It is drawn one by one as it is
-   needed, since most agents of a large pool never get to its end.
-2. Whoever is dead for longer than `gossip_to_the_dead_ns`, or has left for longer than
-   `tombstone_timeout_ns`, is forgotten at the end of a round.
-3. Picking k random members takes time in k, not in n, as long as most members qualify.
-4. A node from `get`, `nodes`, `pick` or `next_to_probe` may be shared with other agents of this process: it
-   is changed only through `to_change`.
+1. Each probe round uses a new random permutation. A new node gets a random position, so that its failure is
+   detected as fast as any other (SWIM section 4.3). The permutation is drawn lazily, because most agents of a
+   large pool never finish a round.
+2. A node is removed at the end of a round if it has been dead for longer than `gossip_to_the_dead_ns`, or has
+   left for longer than `tombstone_timeout_ns`.
+3. Picking k random members takes O(k) time, as long as most members qualify.
+4. A node from `get`, `nodes`, `pick` or `next_to_probe` may be shared with other agents of this process. Call
+   `to_change` before modifying it.
 
 Source: memberlist state.go `probe`, `resetNodes`; util.go `kRandomNodes`, `moveDeadNodes`.
 """
@@ -27,7 +27,7 @@ from .wire import DEAD, LEFT, NodeState, State, Versions, address_of
 
 @dataclass(slots=True, eq=False)
 class Node:
-    """What we believe of one member."""
+    """The local memberlist state of one member."""
 
     name: str
     address_bytes: bytes
@@ -49,7 +49,7 @@ class Node:
         self.address = address_of(address_bytes, port)
 
     def agrees(self, state: NodeState) -> bool:
-        """Whether somebody else believes just the same."""
+        """Return whether a push/pull's `state` equals this node's."""
         return (
             self.incarnation == state.incarnation
             and self.state is state.state
@@ -60,7 +60,7 @@ class Node:
         )
 
     def to_wire(self) -> NodeState:
-        """This belief as it is told to others: the same value as long as it is the same belief."""
+        """Return this node's state for a push/pull. The result is cached until the state changes."""
         told = self._told
         if told is None or not self.agrees(told):
             told = self._told = NodeState(
@@ -76,7 +76,7 @@ class Node:
 
 
 class Table:
-    """All nodes, ourselves included."""
+    """All known nodes, including the local one."""
 
     def __init__(self, random: random.Random, gossip_to_the_dead_ns: int, tombstone_timeout_ns: int) -> None:
         self._random = random
@@ -92,7 +92,7 @@ class Table:
 
     @property
     def live(self) -> int:
-        """How many are alive or suspect, ourselves included."""
+        """The number of alive or suspect nodes, including the local one."""
         return self._live
 
     def get(self, name: str) -> Node | None:
@@ -102,7 +102,7 @@ class Table:
         return tuple(self._order)
 
     def acquaint(self, shared: Mapping[str, Node]) -> None:
-        """Know these as well, all of them live; our own nodes remain our own."""
+        """Add the `shared` nodes, which must all be live. Nodes already in the table take precedence."""
         own = self._by_name
         self._by_name = Layered(shared)
         for node in own.values():
@@ -111,7 +111,7 @@ class Table:
         self._live = len(self._order)
 
     def to_change(self, node: Node) -> Node:
-        """This node as one that may be changed. O(n) the first time if it was shared."""
+        """Return a version of `node` that may be modified. Copying a shared node takes O(n), once."""
         own = self._by_name.own(node.name)
         if own is not node:
             self._order[self._order.index(node)] = own
@@ -125,13 +125,14 @@ class Table:
         self._live += not node.gone
 
     def change(self, node: Node, state: State, now_ns: int) -> None:
-        """The only way to change a state: keeps the count of live nodes."""
+        """Set a node's state. All state changes must use this method, which maintains the count of live
+        nodes."""
         was_gone = node.gone
         node.state, node.changed_ns = state, now_ns
         self._live += was_gone - node.gone
 
     def next_to_probe(self, wanted: Callable[[Node], bool], now_ns: int) -> Node | None:
-        """The next wanted node in the order, None if a whole round has none."""
+        """Return the next node in probe order that satisfies `wanted`, or None if a whole round has none."""
         for _ in range(len(self._order) + 1):
             if self._next_probe >= len(self._order):
                 self._start_round(now_ns)
@@ -147,7 +148,8 @@ class Table:
         return None
 
     def pick(self, count: int, wanted: Callable[[Node], bool]) -> list[Node]:
-        """Up to `count` different random nodes that are wanted; fewer only with hardly more there."""
+        """Return up to `count` distinct random nodes that satisfy `wanted`. It may miss some if few
+        qualify."""
         picked: list[Node] = []
         size = len(self._order)
         for _ in range(3 * size):

@@ -1,4 +1,4 @@
-"""Calls to be made at given times, in the order of their times and, at one time, of their making."""
+"""A timer queue. Callbacks run in order of their due times, and in order of creation for equal times."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ import heapq
 from collections.abc import Callable
 
 NEVER_NS = 1 << 63
-"""Later than any clock."""
+"""A deadline that never expires."""
 
 
 class Timer:
-    """A pending call."""
+    """A scheduled callback that can be cancelled."""
 
     __slots__ = ("callback", "due_ns")
 
@@ -19,12 +19,12 @@ class Timer:
         self.callback: Callable[[], None] | None = callback
 
     def cancel(self) -> None:
-        """The call will not be made. Harmless if it was."""
+        """Cancel the callback. This does nothing if it has already run."""
         self.callback = None
 
 
 class Timers:
-    """A heap of timers. Cancelled ones stay in it until their time, so `deadline_ns` looks past them."""
+    """A heap of timers. Cancelled timers are removed lazily, when they reach the top."""
 
     def __init__(self) -> None:
         self._heap: list[tuple[int, int, Timer]] = []
@@ -38,13 +38,13 @@ class Timers:
 
     @property
     def deadline_ns(self) -> int:
-        """When the next call is due; `NEVER_NS` if there is none."""
+        """When the next timer is due; `NEVER_NS` if there is none."""
         while self._heap and self._heap[0][2].callback is None:
             heapq.heappop(self._heap)
         return self._heap[0][0] if self._heap else NEVER_NS
 
     def run(self, now_ns: int) -> None:
-        """Make all calls that are due, also those that these calls add."""
+        """Run all due callbacks, including those that become due because a callback schedules them."""
         while self.deadline_ns <= now_ns:
             _, _, timer = heapq.heappop(self._heap)
             callback, timer.callback = timer.callback, None

@@ -1,15 +1,15 @@
-"""memberlist's messages, as bytes and as values.
+"""memberlist's message types and their wire format.
 
 Rules
 -----
 1. A message is one type byte and a msgpack map keyed by Go's field names. Strings and byte strings are both
-   written as msgpack's old `raw` type: go-msgpack 0.5 refuses `bin`. Both are read.
-2. A packet is `crc(compress(compound(message...)))`, each wrapper optional, in this order and no deeper.
-3. Reading bytes either gives values whose every field is in range, or raises `Malformed`: nothing else is
-   raised, and memory is bounded by the limits below.
-4. Fields that Go leaves out when empty are empty when missing; unknown fields are ignored.
+   written as msgpack's old `raw` type, because go-msgpack 0.5 refuses `bin`. Both types are accepted.
+2. A packet is `crc(compress(compound(message...)))`. Each wrapper is optional, and none is repeated.
+3. Decoding either returns values whose fields are all in range, or raises `Malformed`. It raises no other
+   exception, and the limits below bound its memory.
+4. Missing fields get their zero values, as in Go. Unknown fields are ignored.
 
-We never send compressed packets: receivers must accept both.
+This implementation never compresses, because receivers must accept both forms.
 
 Source: memberlist net.go (message types and structs, `handleCommand`), util.go (`makeCompoundMessage`).
 """
@@ -31,22 +31,22 @@ from .errors import Malformed
 from .lzw import decompress
 
 PACKET_BYTES_MAX = 65_536
-"""A datagram, or what it expands to."""
+"""The size limit of a datagram, before and after decompression."""
 STREAM_BYTES_MAX = 20 * 1024 * 1024
-"""A whole stream, or what it expands to (memberlist: maxPushStateBytes)."""
+"""The size limit of a stream, before and after decompression (memberlist: maxPushStateBytes)."""
 COMPRESSED_BYTES_MAX = 2 * 1024 * 1024
-"""Of what is compressed, before it expands: enough for tens of thousands of members. Nothing else has its
-turn meanwhile, which was half a minute for a whole stream."""
+"""The size limit of compressed data, enough for tens of thousands of members. Decompression blocks the event
+loop, and would take half a minute at `STREAM_BYTES_MAX`."""
 PUSH_PULL_NODES_MAX = 1024 * 1024
 NODES_REMEMBERED = 16_384
-"""One push/pull tells nearly the same as the last: so many members' bytes are not written and read anew."""
+"""The capacity of the caches of encoded and decoded node states. Successive push/pulls differ little."""
 NODE_STATE_BYTES_REMEMBERED = 2048
-"""At most, of each: more than whatever memberlist writes of one."""
+"""The size limit of a cached node state, which exceeds any that memberlist writes."""
 META_BYTES_MAX = 512
 COMPOUND_PARTS_MAX = 255
 """The count is one byte; memberlist once wrote longer compounds and lost the rest (memberlist 8d2a27a)."""
 COMPOUND_OVERHEAD = 2
-"""Of a compound itself, and again of each part."""
+"""The size in bytes of a compound message's header, and also of each part's length field."""
 
 _ARRAY_MAX = 1024
 
@@ -80,7 +80,7 @@ class Kind(IntEnum):
 
 
 class State(IntEnum):
-    """What a member is believed to be, as numbered in a push/pull."""
+    """A member's state, with the numbers that a push/pull uses."""
 
     ALIVE = 0
     SUSPECT = 1
@@ -89,27 +89,27 @@ class State(IntEnum):
 
 
 ALIVE, SUSPECT, DEAD, LEFT = State
-"""For what is asked of every member: Python 3.11 finds a global ten times as fast as a member of an enum."""
+"""Aliases for hot paths: Python 3.11 looks up a global ten times as fast as a member of an enum."""
 
 
 class Ping(msgspec.Struct, frozen=True):
     sequence: int
     node: str
-    """Who should answer; empty is anyone."""
+    """The name of the intended receiver. If it is empty, any node may ack."""
     source_address: bytes = b""
     source_port: int = 0
     source_node: str = ""
 
 
 class IndirectPing(msgspec.Struct, frozen=True):
-    """Please ping `node` at `target` for me, and tell me its ack under my `sequence`."""
+    """A request to ping `node` at `target` and forward its ack under `sequence` (SWIM's ping-req)."""
 
     sequence: int
     target: bytes
     port: int
     node: str
     nack: bool
-    """Also tell me if there was none."""
+    """Whether the helper should send a nack if the target does not ack (Lifeguard)."""
     source_address: bytes = b""
     source_port: int = 0
     source_node: str = ""
@@ -140,7 +140,7 @@ class Alive(msgspec.Struct, frozen=True):
 
 
 class Dead(msgspec.Struct, frozen=True):
-    """`node` is dead, says `accuser`; if that is the node itself, it left."""
+    """An update in which `accuser` declares `node` dead. If they are the same, the node has left."""
 
     incarnation: int
     node: str
@@ -148,13 +148,13 @@ class Dead(msgspec.Struct, frozen=True):
 
 
 class User(msgspec.Struct, frozen=True):
-    """A message of the layer above."""
+    """A user message, whose payload belongs to Serf."""
 
     payload: bytes
 
 
 class NodeState(NamedTuple):
-    """One member in a push/pull. A tuple, since there are very many."""
+    """One member's state in a push/pull. It is a tuple to save time and memory in large pools."""
 
     name: str
     address: bytes
@@ -166,7 +166,7 @@ class NodeState(NamedTuple):
 
 
 class PushPull(msgspec.Struct, frozen=True):
-    """Everything the sender knows. `join` is set when it is meant to merge two clusters."""
+    """The sender's full membership state. `join` is set when the exchange joins two clusters."""
 
     join: bool
     nodes: tuple[NodeState, ...]
@@ -174,7 +174,7 @@ class PushPull(msgspec.Struct, frozen=True):
 
 
 class ErrorReply(msgspec.Struct, frozen=True):
-    """The other end could not read our stream."""
+    """The response of a peer that could not read or refused a stream's request."""
 
     text: str
 
@@ -187,7 +187,7 @@ StreamMessage = PushPull | Ping | Ack | User | ErrorReply
 
 
 def encode(message: PacketMessage | StreamMessage) -> bytes:
-    """One message, without any wrapper; a `User` as in packets (on streams it has a header)."""
+    """Encode one message without wrappers. A `User` message gets its packet form, not its stream form."""
     match message:
         case Ping():
             fields = {"SeqNo": message.sequence, "Node": message.node} | _source(message)
@@ -227,13 +227,13 @@ def encode(message: PacketMessage | StreamMessage) -> bytes:
 
 
 def pack(value: object) -> bytes:
-    """msgpack as go-msgpack 0.5 reads it."""
+    """Encode `value` in the msgpack dialect that go-msgpack 0.5 reads."""
     packed: bytes = msgpack.packb(value, use_bin_type=False)
     return packed
 
 
 def packet(parts: Sequence[bytes], checksum: bool) -> bytes:
-    """Encoded messages as one datagram. `checksum` needs a receiver of protocol version 5 or newer.
+    """Combine encoded messages into one datagram. `checksum` needs a receiver of protocol version 5 or newer.
 
     There must be 1 to 255 parts of less than 65,536 bytes each.
     """
@@ -272,7 +272,7 @@ def _encode_push_pull(message: PushPull) -> bytes:
 
 @lru_cache(NODES_REMEMBERED)
 def encode_node_state(node: NodeState) -> bytes:
-    """One member's place in a push/pull."""
+    """Encode one member's state for a push/pull."""
     return pack(
         {
             "Name": node.name,
@@ -290,7 +290,7 @@ def encode_node_state(node: NodeState) -> bytes:
 
 
 def decode_packet(data: bytes) -> list[PacketMessage]:
-    """The messages of a datagram, in order. Raises `Malformed`."""
+    """Return the messages of a datagram, in order. Raises `Malformed`."""
     if len(data) > PACKET_BYTES_MAX:
         raise Malformed(f"packet of {len(data)} bytes")
     if data[:1] == _CRC:
@@ -307,7 +307,7 @@ def decode_packet(data: bytes) -> list[PacketMessage]:
 
 
 def unpack(data: bytes, array_max: int = _ARRAY_MAX) -> object:
-    """One msgpack value, byte strings as bytes, with nothing behind it. Raises `Malformed`."""
+    """Decode exactly one msgpack value, with strings as bytes. Raises `Malformed`."""
     try:
         return msgpack.unpackb(data, raw=True, max_array_len=array_max)
     except MSGPACK_ERRORS as error:
@@ -315,11 +315,11 @@ def unpack(data: bytes, array_max: int = _ARRAY_MAX) -> object:
 
 
 MSGPACK_ERRORS = (ValueError, TypeError, OverflowError, RecursionError, msgpack.UnpackException)
-"""What msgpack raises on bytes that are not msgpack, as its documentation and its source have it."""
+"""The exceptions that msgpack raises for invalid input, according to its documentation and source."""
 
 
 def decode_compressed(value: object, size_max: int) -> bytes:
-    """The content of a compress message."""
+    """Return the decompressed content of a compress message. Raises `Malformed`."""
     fields = Fields("compress", value)
     algorithm = fields.integer("Algo", 0xFF)
     if algorithm != 0:
@@ -412,8 +412,8 @@ def _decode_alive(value: object) -> Alive:
 
 
 def decode_node_state(data: bytes) -> NodeState:
-    """The inverse of `encode_node_state`. Raises `Malformed`."""
-    # Fields that nobody knows may make it as long as a stream can be: such ones are not remembered.
+    """Decode one member's state from a push/pull. Raises `Malformed`."""
+    # Unknown fields can make a state as large as a whole stream, so large states are not cached.
     return (_remembered if len(data) <= NODE_STATE_BYTES_REMEMBERED else _decode_node_state)(data)
 
 
@@ -449,7 +449,7 @@ _PACKET_DECODERS: Mapping[int, Callable[[object], PacketMessage]] = {
 
 
 class Fields:
-    """Checked access to a decoded map: every failure is `Malformed` and names message and field."""
+    """A validating reader of a decoded map. Its methods raise `Malformed` with the message and field name."""
 
     def __init__(self, message: str, value: object) -> None:
         if not isinstance(value, dict):
@@ -458,11 +458,11 @@ class Fields:
         self._values = value
 
     def raw(self, field: str) -> object:
-        """Whatever is there, None if nothing is."""
+        """Return the field's value without validation, or None if it is missing."""
         return self._values.get(field.encode())
 
     def integer(self, field: str, largest: int) -> int:
-        """0 if missing."""
+        """Return an integer field between 0 and `largest`, or 0 if it is missing."""
         value = self.raw(field)
         if value is None:
             return 0
@@ -473,14 +473,14 @@ class Fields:
         return value
 
     def boolean(self, field: str) -> bool:
-        """False if missing."""
+        """Return a boolean field, or False if it is missing."""
         value = self.raw(field)
         if value is not None and not isinstance(value, bool):
             raise self.wrong(field, f"is {_kind(value)}, not a boolean")
         return bool(value)
 
     def octets(self, field: str, size_max: int) -> bytes:
-        """Empty if missing."""
+        """Return a bytes field of at most `size_max` bytes, or b"" if it is missing."""
         value = self.raw(field)
         if value is None:
             return b""
@@ -491,7 +491,7 @@ class Fields:
         return value
 
     def text(self, field: str) -> str:
-        """Empty if missing."""
+        """Return a UTF-8 field, or "" if it is missing."""
         try:
             return self.octets(field, PACKET_BYTES_MAX).decode()
         except UnicodeDecodeError:
@@ -504,7 +504,7 @@ class Fields:
         return name
 
     def address(self, field: str, optional: bool = False) -> bytes:
-        """In Go's 4 or 16 byte form, kept as it came."""
+        """Return an IP address field unchanged, in Go's 4-byte or 16-byte form."""
         value = self.octets(field, 16)
         if not value and optional:
             return value
@@ -513,7 +513,10 @@ class Fields:
         raise self.wrong(field, f"is not an IP address: {value.hex()}")
 
     def versions(self) -> Versions:
-        """Six small integers: a string from go-msgpack, an array from newer codecs. Zeros if missing."""
+        """Return the six protocol versions, or zeros if they are missing.
+
+        go-msgpack encodes them as a string, and newer codecs as an array.
+        """
         value = self.raw("Vsn")
         if value is None or value == b"":
             return (0, 0, 0, 0, 0, 0)
@@ -537,17 +540,17 @@ _MAPPED = bytes(10) + b"\xff\xff"
 
 
 def address_bytes(host: str) -> bytes:
-    """4 of IPv4, 16 of IPv6. Raises ValueError if it is neither."""
+    """Pack an IP address into 4 or 16 bytes. Raises ValueError if `host` is not an IP address."""
     return ipaddress.ip_address(host).packed
 
 
 def address_of(raw: bytes, port: int) -> Address:
-    """Back from 4 or 16 bytes."""
+    """Return the (host, port) pair for a packed IP address of 4 or 16 bytes."""
     if len(raw) == 16 and not raw.startswith(_MAPPED):
         return str(ipaddress.IPv6Address(raw)), port
     return ".".join(map(str, raw[-4:])), port
 
 
 def joined_size(parts: Iterable[bytes]) -> int:
-    """How many bytes the parts take within a compound."""
+    """Return how many bytes the parts take in a compound message."""
     return sum(COMPOUND_OVERHEAD + len(part) for part in parts)

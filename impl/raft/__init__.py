@@ -2,13 +2,13 @@
 
 Rules
 -----
-1. `Raft` has no socket, clock, thread, log file or `await`. It is told the time, is given its randomness, and
-   returns effects.
-2. What must not leave before something is on disk comes in an outbox of its own, `Effects.send_after_sync`.
+1. `Raft` has no socket, clock, thread, log file or `await`. Its caller, the shell, passes in the time and a
+   source of randomness, and carries out the effects that it returns.
+2. Messages that must wait for a disk sync have their own outbox, `Effects.send_after_sync`.
 3. The leader counts itself in a quorum only for entries that it has on disk.
-4. A broken invariant raises InvariantViolation with all the numbers; it is never worked around.
+4. A broken invariant raises InvariantViolation with the server's state; it is never worked around.
 
-`core.py` lists the files in reading order. The loop of a shell:
+`core.py` lists the files in reading order. A shell runs this loop:
 
     raft.receive(message, now_ns)              # or tick, propose, read_index, ...
     while effects := raft.take():

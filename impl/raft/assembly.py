@@ -1,4 +1,4 @@
-"""A snapshot on its way in (Figure 13, steps 2 to 5)."""
+"""Reassembly of a snapshot from InstallSnapshot chunks (Figure 13, steps 2 to 5)."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from splitbrain.impl.raft.messages import InstallSnapshot
 
 
 class SnapshotAssembly:
-    """The chunks received so far, of one snapshot of one leader: the one seen latest.
+    """The chunks received so far of the newest snapshot, which its leader's term and its index identify.
 
-    Two leaders' snapshots at the same index need not be the same bytes, so their chunks never mix.
+    Two leaders' snapshots at the same index may differ in their bytes, so their chunks are never mixed.
     """
 
     def __init__(self) -> None:
@@ -16,7 +16,10 @@ class SnapshotAssembly:
         self._data = bytearray()
 
     def add(self, message: InstallSnapshot) -> int | None:
-        """Take in a chunk if it is the next: from which offset to go on; None if a later snapshot came."""
+        """Store the chunk if it is the next one, and return the offset that is needed next.
+
+        Returns None if the chunk belongs to an older snapshot than the one being received.
+        """
         identity = (message.term, message.index)
         if identity < self._identity:
             return None
@@ -28,7 +31,7 @@ class SnapshotAssembly:
         return len(self._data)
 
     def finish(self) -> bytes:
-        """The whole snapshot, the last chunk of which has been added."""
+        """Return the complete snapshot and clear the buffer. Call this after adding the last chunk."""
         data = bytes(self._data)
         self._data.clear()
         return data

@@ -1,4 +1,4 @@
-"""What can go wrong, by whose fault, and what the caller can do about it."""
+"""The exceptions of the Raft core. Each docstring says what the caller should do."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ class InvariantViolation(RaftError):
 
 
 class MisdirectedMessage(RaftError):
-    """A message for another server came here, such as one that used to live at this address. Drop it."""
+    """A message addressed to another server, such as an earlier owner of this address. Drop it."""
 
 
 class OtherEra(MisdirectedMessage):
-    """The sender and this server are on two sides of a recovery. Drop it, and tell an operator."""
+    """A message from a server on the other side of a manual recovery. Drop it and warn the operator."""
 
 
 class ProposalRefused(RaftError):
-    """The request was not taken and will never take effect: trying again cannot duplicate it."""
+    """The request was refused and will never take effect, so it is safe to retry."""
 
 
 class NotLeader(ProposalRefused):
-    """Only the leader takes this request. Send it to `leader`, or wait for an election if that is None."""
+    """This server is not the leader. Retry at `leader`, or wait for an election if that is None."""
 
     def __init__(self, leader: str | None) -> None:
         super().__init__(f"not the leader; the leader is {leader or 'unknown'}")
@@ -35,12 +35,12 @@ class NotLeader(ProposalRefused):
 
 
 class LeadershipTransferInProgress(ProposalRefused):
-    """The leader is handing over to another server. Try again within an election timeout."""
+    """The leader is transferring its leadership. Retry within an election timeout."""
 
 
 class ConfigurationChangeRefused(ProposalRefused):
-    """The change is not possible now, or not at all: the text says which. The configuration is as before."""
+    """The membership change is invalid or must be retried later. The configuration is unchanged."""
 
 
 class TransferRefused(ProposalRefused):
-    """Leadership cannot go where it was asked to: name another voter, or none."""
+    """The target of a leadership transfer is not another voter. Name a different target, or none."""

@@ -1,11 +1,11 @@
-"""The log in memory: what follows the base, how much of it storage has been given, how much is on disk.
+"""The in-memory Raft log, which also tracks which entries were passed to storage and which are synced.
 
     base_index        synced_index     persisted_index     last_index
         |                  |                  |                |
-    ....[=== on disk ======][= being written =][= not handed ==]
+    ....[=== on disk ======][= being written =][= memory only =]
 
-`base_index` is the entry before the first one kept; its term is known, itself it is not. All operations are
-O(1) or proportional to the entries they return, except for `compact` and the binary searches.
+`base_index` is the index of the last compacted entry. Only the term of that entry is kept. All operations
+are O(1) or proportional to the entries they return, except for `compact` and the binary searches.
 """
 
 from __future__ import annotations
@@ -26,7 +26,10 @@ class Log:
     """A contiguous run of entries after `base_index`."""
 
     def __init__(self, base_index: int, base_term: int, entries: Sequence[Entry]) -> None:
-        """The log as found on disk: all of it counts as synced. Raises InvariantViolation for a gap."""
+        """Create a log from entries read from disk, which count as synced.
+
+        Raises InvariantViolation if their indexes have a gap.
+        """
         self.base_index = base_index
         self.base_term = base_term
         self._entries = list(entries)
@@ -38,17 +41,18 @@ class Log:
         self.persisted_index = self.last_index
         self.synced_index = self.last_index
         self.rewrites = 0
-        """How often entries were taken back: as long as it stays the same, the log only grows at its end."""
+        """The number of truncations and resets. While it is unchanged, the log is only appended to."""
         self.size = sum(len(entry.data) for entry in self._entries)
-        """Bytes of data in the entries that are kept."""
+        """The total size of the entries' data, in bytes."""
         self._syncing: deque[tuple[int, int]] = deque()
         self._batch: tuple[Entry, ...] = ()
 
     @classmethod
     def after_snapshot(cls, snapshot: Snapshot, entries: Sequence[Entry]) -> Log:
-        """What a server restarts with: `entries`, unless the snapshot contradicts or has overtaken them.
+        """Build the log of a restarting server from its snapshot and its stored entries.
 
-        Raises InvariantViolation if they begin too late to follow the snapshot.
+        The entries are dropped if they conflict with the snapshot or end before it. Raises InvariantViolation
+        if there is a gap between the snapshot and the first entry.
         """
         index, term = snapshot.index, snapshot.term
         if entries and entries[0].index <= index:
@@ -61,14 +65,14 @@ class Log:
         return cls(index, term, entries)
 
     def term_at(self, index: int) -> int | None:
-        """The term of the entry at `index`; None before the base and after the end."""
+        """Return the term of the entry at `index`, or None if it is before the base or after the end."""
         position = index - self.base_index - 1
         if position < 0:
             return self.base_term if position == -1 else None
         return self._entries[position].term if index <= self.last_index else None
 
     def slice(self, first: int, last: int) -> tuple[Entry, ...]:
-        """The entries from `first` through `last`, all of which must be there."""
+        """Return the entries from `first` through `last`. Raises InvariantViolation if any is missing."""
         if first > last:
             return ()
         if first <= self.base_index or last > self.last_index:
@@ -78,9 +82,9 @@ class Log:
         return tuple(self._entries[first - self.base_index - 1 : last - self.base_index])
 
     def batch(self, first: int, entries_max: int, bytes_max: int) -> tuple[Entry, ...]:
-        """The entries from `first` on, at least one, within the limits.
+        """Return as many entries from `first` on as the limits allow, but at least one.
 
-        The last answer is kept, since a leader asks the same for one follower after the other.
+        The last result is cached, because a leader requests the same batch for each follower in turn.
         """
         last = min(self.last_index, first + entries_max - 1)
         batch = self._batch
@@ -97,21 +101,20 @@ class Log:
         return batch
 
     def append(self, entry: Entry) -> None:
-        """Add one entry at the end."""
         self._entries.append(entry)
         self.size += len(entry.data)
         self.last_index = entry.index
         self.last_term = entry.term
 
     def extend(self, entries: Sequence[Entry]) -> None:
-        """Add entries at the end, of which there must be some."""
+        """Append `entries`, which must not be empty."""
         self._entries.extend(entries)
         self.size += sum([len(entry.data) for entry in entries])
         self.last_index = entries[-1].index
         self.last_term = entries[-1].term
 
     def truncate(self, first: int) -> None:
-        """Drop `first` and all that follow it."""
+        """Drop the entry at index `first` and all later ones."""
         position = first - self.base_index - 1
         self.size -= sum(len(entry.data) for entry in self._entries[position:])
         del self._entries[position:]
@@ -120,9 +123,9 @@ class Log:
         self._forget_after(first - 1)
 
     def reset(self, index: int, term: int, common_index: int) -> None:
-        """Start anew after `index`: a snapshot replaces everything.
+        """Discard all entries, and continue after a snapshot that ends at `index` and `term`.
 
-        Up to `common_index` the old log told the same as the snapshot: what was durable of that still is.
+        The old log matched the snapshot up to `common_index`, so synced entries up to there stay synced.
         """
         self._entries.clear()
         self.size = 0
@@ -144,7 +147,7 @@ class Log:
         self.base_index, self.base_term = index, term
 
     def trailing_index(self, index: int, entries_max: int, bytes_max: int) -> int:
-        """Up to where to drop the log, if so much of what comes before `index` is to be kept at most."""
+        """Return the index to compact to, so that the entries kept up to `index` are within both limits."""
         first, size = index, 0
         while first > max(self.base_index, index - entries_max):
             size += len(self._entries[first - self.base_index - 1].data)
@@ -154,10 +157,10 @@ class Log:
         return first
 
     def last_index_within(self, index: int, term: int) -> int:
-        """The last entry not after `index` whose term is at most `term`; not before the base.
+        """Return the last index up to `index` whose entry has at most `term`. The search stops at the base.
 
-        Two logs cannot agree at a later entry, if the other has `term` at `index`, or ends there (the
-        optimisation of Raft section 5.3, in the form of etcd-io/raft, findConflictByTerm).
+        If another log has `term` at `index`, or ends there, the two logs cannot match at any later index.
+        This is the optimisation of Raft section 5.3, as in findConflictByTerm of etcd-io/raft.
         """
         if index <= self.base_index:
             return index
@@ -165,20 +168,20 @@ class Log:
         return self.base_index + bisect_right(self._entries, term, 0, position, key=_term)
 
     def hand_over(self, batch: int) -> tuple[Entry, ...]:
-        """The entries that storage has not been given yet, now given as part of `batch`."""
+        """Return the entries not yet passed to storage, and record that `batch` writes them."""
         entries = self.slice(self.persisted_index + 1, self.last_index)
         self.persisted_index = self.last_index
         self._syncing.append((batch, self.last_index))
         return entries
 
     def synced(self, batch: int) -> None:
-        """`batch` and all before it are on disk."""
+        """Record that `batch` and all earlier batches are on disk."""
         syncing = self._syncing
         while syncing and syncing[0][0] <= batch:
             self.synced_index = syncing.popleft()[1]
 
     def _forget_after(self, index: int) -> None:
-        """What was handed over after `index` no longer belongs to the log, even once it is on disk."""
+        """Discard the storage progress after `index`, so that writes of replaced entries do not count."""
         self.rewrites += 1
         self.persisted_index = min(self.persisted_index, index)
         self.synced_index = min(self.synced_index, index)

@@ -1,4 +1,4 @@
-"""Configurations: single-server changes of them, and which one was in force where (thesis section 4.1)."""
+"""Cluster configurations: single-server changes (thesis section 4.1), history and manual recovery."""
 
 from __future__ import annotations
 
@@ -12,40 +12,40 @@ from splitbrain.impl.raft.messages import Configuration, Entry, EntryKind, Serve
 
 
 class AddVoter(msgspec.Struct, frozen=True, tag=True):
-    """Add a voter, turn a non-voter into one, or give a server a new address."""
+    """A change that adds a voter, promotes a non-voter, or updates a server's address."""
 
     id: ServerId
     address: str
 
 
 class AddNonvoter(msgspec.Struct, frozen=True, tag=True):
-    """Add a server that receives the log but counts in no quorum. A voter stays a voter."""
+    """A change that adds a server which receives the log but does not vote. A voter stays a voter."""
 
     id: ServerId
     address: str
 
 
 class DemoteVoter(msgspec.Struct, frozen=True, tag=True):
-    """Turn a voter into a non-voter."""
+    """A change that turns a voter into a non-voter."""
 
     id: ServerId
 
 
 class RemoveServer(msgspec.Struct, frozen=True, tag=True):
-    """Take a server out of the cluster."""
+    """A change that removes a server from the cluster."""
 
     id: ServerId
 
 
 ConfigurationChange = AddVoter | AddNonvoter | DemoteVoter | RemoveServer
-"""Single-server changes: any quorum of the old configuration meets any of the new."""
+"""A single-server change. Every quorum of the old configuration overlaps every quorum of the new one."""
 
 
 def changed(configuration: Configuration, change: ConfigurationChange) -> Configuration:
-    """The configuration after `change`.
+    """Return the configuration that results from `change`.
 
-    Raises ConfigurationChangeRefused if the change makes no sense: an unknown server, or no voter left. Two
-    servers may have one address: whoever had it before is gone, or has another one by now.
+    Raises ConfigurationChangeRefused if the server to demote or remove is unknown, or if no voter would
+    remain. Two servers may share an address, because its previous owner may be gone or may have moved.
     """
     old = configuration.get(change.id)
     new: Server | None
@@ -68,36 +68,40 @@ def changed(configuration: Configuration, change: ConfigurationChange) -> Config
 
 
 ERA = 2**40
-"""Terms. A recovery begins an era of them: those who are left know different terms, and none that only the
-lost had heard of. No era has so many elections."""
+"""The number of terms in an era. Each manual recovery starts a new era.
+
+The surviving servers have different terms and do not know those of the lost servers, so they all jump to a
+term that no sequence of elections can have reached.
+"""
 _TOLD = 2**12
-"""So many recoveries of one number can be told apart by whom they name."""
+"""The number of eras per recovery count. A hash of the recovered configuration selects one of them."""
 
 
 def first_term(of: Configuration, after: int) -> int:
-    """Of the era that a recovery with this configuration begins, for a server whose latest term is `after`.
+    """Return the first term of the era that a recovery to the configuration `of` starts.
 
-    Others who were in an earlier recovery may count otherwise: only who was told the same is of the same era.
+    `after` is the server's latest term. Servers get the same era only if they have the same configuration and
+    have been through the same number of recoveries.
     """
     told = zlib.crc32(encode_configuration(of)) % _TOLD
     return ((recoveries(after) + 1) * _TOLD + told) * ERA
 
 
 def recoveries(term: int) -> int:
-    """How many a server of this term knows of."""
+    """Return the number of manual recoveries that preceded `term`."""
     return term // ERA // _TOLD
 
 
 class Recovery(msgspec.Struct, frozen=True):
-    """After a quorum was lost for good an operator says who is left.
+    """An operator's list of the surviving servers, after a quorum was lost permanently.
 
-    All of them are told the same. Their logs stay as they are, for the leader that they elect to make them
-    equal. Who is not among them is of an era that is over, and heard no more: it may have what was decided
-    without those who are left, and its like may be a quorum to itself.
+    All survivors get the same list. Their logs are unchanged; the leader that they elect reconciles them.
+    Servers that are not listed stay in the old era, and their messages are refused: they may hold entries
+    that were committed without the survivors, and may form a quorum of their own.
     """
 
     term: int
-    """The first of the era: what configurations up to there said counts no more."""
+    """The first term of the new era. Configuration entries up to this term are ignored."""
     configuration: Configuration
 
     @property
@@ -105,33 +109,34 @@ class Recovery(msgspec.Struct, frozen=True):
         return frozenset(server.id for server in self.configuration.servers)
 
     def history(self, index: int, entries: Iterable[Entry]) -> ConfigurationHistory:
-        """Of a server whose log is known from `index` on."""
+        """Return the configuration history of a recovered server whose log has `entries` after `index`."""
         return ConfigurationHistory(index, self.configuration, entries, max(1, self.term))
 
 
 def encode_configuration(configuration: Configuration) -> bytes:
-    """A configuration as the data of an entry of kind CONFIGURATION."""
+    """Encode a configuration as the data of a CONFIGURATION entry."""
     return msgspec.msgpack.encode(configuration)
 
 
 def decode_configuration(data: bytes) -> Configuration:
-    """The inverse of `encode_configuration`. Raises msgspec.DecodeError."""
+    """Decode the data of a CONFIGURATION entry. Raises msgspec.DecodeError."""
     return msgspec.msgpack.decode(data, type=Configuration)
 
 
 class ConfigurationHistory:
-    """The configurations that the log still may fall back to or be asked for, oldest first.
+    """The configurations in the uncompacted log, each with the index where it starts, oldest first.
 
-    A server uses the latest configuration in its log, whether or not it is committed; if the entry is
-    truncated, the one before it is in force again.
+    A server uses the latest configuration in its log, whether or not it is committed. If that entry is
+    truncated, the previous configuration applies again.
     """
 
     def __init__(
         self, index: int, configuration: Configuration, entries: Iterable[Entry], forced_term: int = 0
     ) -> None:
-        """Start from `configuration` as of `index`, and read those of `entries`.
+        """Start with `configuration` at `index`, and add the configurations in `entries`.
 
-        With a `forced_term` it is an operator's, and whatever entries up to that term say counts no more.
+        A nonzero `forced_term` means that `configuration` comes from a manual recovery. Entries up to that
+        term are then ignored.
         """
         self._history = [(index, configuration)]
         self._start = self._history[0]
@@ -141,42 +146,42 @@ class ConfigurationHistory:
 
     @property
     def is_forced(self) -> bool:
-        """Whether the one in force is an operator's, and in no entry yet."""
+        """Whether the current configuration comes from a manual recovery and is not in the log yet."""
         return self._forced_term > 0 and self._history[-1] is self._start
 
     @property
     def latest(self) -> Configuration:
-        """The one in force."""
+        """The current configuration."""
         return self._history[-1][1]
 
     @property
     def latest_index(self) -> int:
-        """Where the one in force begins."""
+        """The log index at which the current configuration starts."""
         return self._history[-1][0]
 
     def at(self, index: int) -> Configuration:
-        """The one in force just after `index`, which must not be compacted."""
+        """Return the configuration that applies just after `index`, which must not be compacted."""
         return next(configuration for first, configuration in reversed(self._history) if first <= index)
 
     def append(self, entry: Entry) -> bool:
-        """Take note of a new entry of the log: whether it has changed the configuration."""
+        """Process a new log entry, and return whether it changed the configuration."""
         if entry.kind != EntryKind.CONFIGURATION or (self._forced_term and entry.term <= self._forced_term):
             return False
         self._history.append((entry.index, decode_configuration(entry.data)))
         return True
 
     def truncate(self, first: int) -> bool:
-        """The log drops `first` and all after it: whether that has changed the configuration."""
+        """Drop the configurations from index `first` on, and return whether there were any."""
         length = len(self._history)
         while self._history[-1][0] >= first:
             self._history.pop()
         return len(self._history) != length
 
     def compact(self, index: int) -> None:
-        """Nobody will ask for a place before `index`."""
+        """Drop the configurations that were superseded at or before `index`."""
         while len(self._history) > 1 and self._history[1][0] <= index:
             self._history.pop(0)
 
     def reset(self, index: int, configuration: Configuration) -> None:
-        """A snapshot replaces everything."""
+        """Replace the history with the configuration of an installed snapshot."""
         self._history = [(index, configuration)]

@@ -1,8 +1,8 @@
-"""What servers say to each other, and what is in it.
+"""The messages that Raft servers exchange, and the values that they carry.
 
 Encode with `encode_message` and `decode_message`, or put `Message` into a union of your own. Messages may be
 lost, duplicated, delayed and reordered. All carry the sender's `term` (Raft section 5.1: "current terms are
-exchanged whenever servers communicate"), except that the two pre-vote messages may speak of the next term.
+exchanged whenever servers communicate"), except that the two pre-vote messages may carry the next term.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ ServerId = str
 
 
 class EntryKind(enum.IntEnum):
-    """What an entry is for."""
+    """The type of a log entry."""
 
     COMMAND = 0
-    """The state machine's business."""
+    """A command for the state machine."""
     NOOP = 1
     """The first entry of a leader's term; changes nothing (section 8)."""
     CONFIGURATION = 2
@@ -40,7 +40,7 @@ class Server(msgspec.Struct, frozen=True, gc=False):
 
     id: ServerId
     address: str
-    """ "ip:port" of its server RPC."""
+    """The "ip:port" address of the server's RPC listener."""
     voter: bool = True
 
 
@@ -50,7 +50,7 @@ class Configuration(msgspec.Struct, frozen=True):
     servers: tuple[Server, ...] = ()
 
     def get(self, server_id: ServerId | None) -> Server | None:
-        """The server of that id, if it is a member."""
+        """Return the server with this id, or None if it is not a member."""
         for server in self.servers:
             if server.id == server_id:
                 return server
@@ -62,7 +62,7 @@ class Configuration(msgspec.Struct, frozen=True):
 
 
 class Snapshot(msgspec.Struct, frozen=True):
-    """The state machine's state after `index`, whose entry had `term`, and the configuration as of there."""
+    """The state machine's state after the entry at `index`, with that entry's term and configuration."""
 
     index: int
     term: int
@@ -71,7 +71,10 @@ class Snapshot(msgspec.Struct, frozen=True):
 
 
 class RequestPreVote(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
-    """Would you vote for me in `term` (the sender's next)? Changes nothing at the receiver (thesis 9.6)."""
+    """A request to learn whether the receiver would vote for the sender in `term`, the sender's next term.
+
+    It changes no state at the receiver (thesis section 9.6).
+    """
 
     source: ServerId
     target: ServerId
@@ -81,7 +84,7 @@ class RequestPreVote(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=
 
 
 class PreVoteReply(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
-    """`term` is the requested one if granted, otherwise the sender's own."""
+    """The response to RequestPreVote. `term` is the requested term if granted, else the responder's."""
 
     source: ServerId
     target: ServerId
@@ -90,7 +93,7 @@ class PreVoteReply(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=Fa
 
 
 class RequestVote(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
-    """Invoked by candidates to gather votes (Figure 2)."""
+    """A candidate's request for a vote (Figure 2)."""
 
     source: ServerId
     target: ServerId
@@ -98,11 +101,11 @@ class RequestVote(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=Fal
     last_index: int
     last_term: int
     transfer: bool = False
-    """The leader itself asked for this election (thesis 3.10): having heard it lately is no objection."""
+    """Whether the leader requested this election (thesis 3.10). If so, voters ignore the leader's lease."""
 
 
 class VoteReply(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
-    """The answer to RequestVote."""
+    """The response to RequestVote."""
 
     source: ServerId
     target: ServerId
@@ -111,7 +114,7 @@ class VoteReply(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False
 
 
 class AppendEntries(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
-    """Invoked by the leader to replicate log entries; also used as heartbeat (Figure 2)."""
+    """The leader's request to replicate log entries. Without entries it is a heartbeat (Figure 2)."""
 
     source: ServerId
     target: ServerId
@@ -121,41 +124,41 @@ class AppendEntries(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=F
     entries: tuple[Entry, ...]
     commit_index: int
     round: int
-    """The number of the leader's latest heartbeat round, echoed in the reply: confirms reads (thesis 6.4)."""
+    """The leader's latest heartbeat round. The response echoes it, which confirms reads (thesis 6.4)."""
     sent_ns: int
-    """The leader's clock at sending, echoed in the reply: renews its lease (thesis 6.4.1)."""
+    """The leader's clock at sending. The response echoes it, which renews the lease (thesis 6.4.1)."""
 
 
 class AppendReply(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
-    """The answer to AppendEntries, and to the last chunk of InstallSnapshot."""
+    """The response to AppendEntries, and to the last chunk of InstallSnapshot."""
 
     source: ServerId
     target: ServerId
     term: int
     rejected: bool
-    """The log does not contain `index` with the `previous_term` asked for, or the sender's term is past."""
+    """True if the follower has no entry with `previous_term` at `index`, or if the leader's term is stale."""
     index: int
-    """If accepted: the log equals the leader's up to here, and is durable up to here. If rejected: the
-    `previous_index` that was refused, or 0 if the term was."""
+    """If accepted, the index up to which the follower's log matches the leader's and is on disk. If rejected,
+    the request's `previous_index`, or 0 if its term was stale."""
     round: int = 0
-    """Of the AppendEntries that was answered, unless its term was refused; likewise `sent_ns`."""
+    """The request's `round`. Like `sent_ns`, it is not echoed if the request's term was stale."""
     sent_ns: int | None = None
     hint_index: int = 0
-    """If rejected: the last place where the logs may agree,"""
+    """If rejected, the last index at which the logs may match."""
     hint_term: int = 0
-    """and the term there."""
+    """The term of the follower's entry at `hint_index`."""
 
 
 class InstallSnapshot(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
-    """Invoked by the leader to send chunks of a snapshot to a follower, in order (Figure 13)."""
+    """One chunk of the snapshot that the leader sends to a follower. Chunks are sent in order (Figure 13)."""
 
     source: ServerId
     target: ServerId
     term: int
     index: int
-    """The snapshot replaces all entries up through and including this index,"""
+    """The last log index that the snapshot replaces (lastIncludedIndex)."""
     index_term: int
-    """whose term this is."""
+    """The term of the entry at `index` (lastIncludedTerm)."""
     configuration: Configuration
     offset: int
     data: bytes
@@ -163,7 +166,7 @@ class InstallSnapshot(msgspec.Struct, frozen=True, array_like=True, tag=True, gc
 
 
 class SnapshotReply(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
-    """I have the first `offset` bytes of the snapshot at `index`: go on from there."""
+    """A follower's request for the next chunk: it has the first `offset` bytes of the snapshot at `index`."""
 
     source: ServerId
     target: ServerId
@@ -173,7 +176,7 @@ class SnapshotReply(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=F
 
 
 class TimeoutNow(msgspec.Struct, frozen=True, array_like=True, tag=True, gc=False):
-    """The leader hands over: start an election without waiting (thesis 3.10)."""
+    """The leader's request that the target of a transfer start an election at once (thesis 3.10)."""
 
     source: ServerId
     target: ServerId
@@ -193,7 +196,7 @@ Message = (
 )
 
 encode_message = msgspec.msgpack.Encoder().encode
-"""(message) -> bytes"""
+"""Encode a `Message` as bytes."""
 
 decode_message = msgspec.msgpack.Decoder(Message).decode
-"""(bytes) -> Message. Raises msgspec.DecodeError or msgspec.ValidationError on anything else."""
+"""Decode bytes as a `Message`. Raises msgspec.DecodeError or msgspec.ValidationError for invalid input."""

@@ -1,16 +1,16 @@
-"""What the leader knows of a follower (Figure 2: nextIndex, matchIndex), and how it sends to it.
+"""The leader's replication state for each follower (Figure 2: nextIndex, matchIndex).
 
-    PROBE       where the logs agree is not known: empty AppendEntries only, one per answer or heartbeat
-    REPLICATE   entries are sent without waiting for answers, `next_index` runs ahead of them
-    SNAPSHOT    what the follower needs is compacted: chunks of a snapshot, one at a time, and heartbeats
+    PROBE       the match index is unknown: one empty AppendEntries per response or heartbeat
+    REPLICATE   entries are pipelined: `next_index` advances without waiting for responses
+    SNAPSHOT    the follower's next entry is compacted: snapshot chunks, one at a time, and heartbeats
 
-    PROBE -> REPLICATE      the follower accepted
-    REPLICATE -> PROBE      it rejected (something was lost), or was silent for the heartbeat timeout
-    PROBE -> SNAPSHOT       it answers, and its next entry is not in the log any more
-    SNAPSHOT -> REPLICATE   the follower has the snapshot, or reports to be beyond the start of the log
-    SNAPSHOT -> PROBE       silence
+    PROBE -> REPLICATE      the follower accepted the probe
+    REPLICATE -> PROBE      the follower rejected entries, or was silent for the heartbeat timeout
+    PROBE -> SNAPSHOT       the follower responds, and its next entry is compacted
+    SNAPSHOT -> REPLICATE   the follower has the snapshot, or its log reaches the start of the leader's
+    SNAPSHOT -> PROBE       the follower was silent for the heartbeat timeout
 
-After etcd-io/raft, tracker/progress.go.
+Modelled on tracker/progress.go of etcd-io/raft.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from splitbrain.impl.raft.types import NEVER_NS
 
 
 class ProgressState(enum.Enum):
-    """How the leader sends to a follower."""
+    """The mode in which the leader replicates to a follower."""
 
     PROBE = "probe"
     REPLICATE = "replicate"
@@ -32,71 +32,73 @@ class ProgressState(enum.Enum):
 
 
 PROBE, REPLICATE, SNAPSHOT = ProgressState
-"""Found faster than members of the enum (see `impl.raft.types`)."""
+"""Aliases that are faster to look up than the enum's members (see `impl.raft.types`)."""
 
 
 @dataclass(slots=True)
 class Progress:
-    """A follower as its leader sees it."""
+    """The leader's replication state for one follower."""
 
     id: ServerId
     voter: bool
     next_index: int
     contact_ns: int
-    """When its last answer arrived: whether it is alive. Before the first one, since when it could answer.
-    Later, if the leader stood still since: see `Raft._forgive_silence`."""
+    """When the follower's last response arrived; before the first, when the leader began to track it.
+
+    `Raft._forgive_silence` moves it forward after the leader was paused.
+    """
     has_answered: bool = False
     state: ProgressState = PROBE
     match_index: int = 0
-    """Durable at the follower and equal to the leader's log up to here."""
+    """The last index that is known to match the leader's log and to be on the follower's disk."""
     commit_index_sent: int = 0
     round: int = 0
-    """The latest heartbeat round that it answered."""
+    """The latest heartbeat round that the follower has answered."""
     lease_ns: int = -NEVER_NS
-    """When the latest message that it answered had been sent: until the minimum election timeout after that
-    it helps nobody else to become leader."""
+    """When the leader sent the latest message that the follower has answered. For the minimum election
+    timeout after that, the follower votes for no other server."""
     in_flight: deque[int] = field(default_factory=deque)
-    """The last index of each AppendEntries with entries that is not yet acknowledged."""
+    """The last entry index of each unacknowledged AppendEntries, excluding empty ones."""
     snapshot: Snapshot | None = None
     snapshot_offset: int = 0
-    """Where the chunk under way begins."""
+    """The offset of the snapshot chunk in flight."""
     snapshot_sent_ns: int = 0
 
     def probe(self, next_index: int) -> None:
-        """Find out anew where the logs agree, first trying just before `next_index`."""
+        """Enter the PROBE state. The first probe tests the entry before `next_index`."""
         self.state = PROBE
         self.next_index = next_index
         self.in_flight.clear()
         self.snapshot = None
 
     def replicate(self) -> None:
-        """The logs agree up to `match_index` at least: send what follows."""
+        """Enter the REPLICATE state, and send the entries after `match_index`."""
         self.state = REPLICATE
         self.next_index = max(self.next_index, self.match_index + 1)
         self.snapshot = None
 
     def send_snapshot(self, snapshot: Snapshot) -> None:
-        """Send `snapshot` from its start."""
+        """Enter the SNAPSHOT state, at the first chunk of `snapshot`."""
         self.state = SNAPSHOT
         self.in_flight.clear()
         self.snapshot = snapshot
         self.snapshot_offset = 0
 
     def needs_no_snapshot(self, base_index: int) -> bool:
-        """Whether the one under way has arrived, or the leader's log, which begins after the base, is enough.
+        """Return whether the follower has installed the snapshot, or its log has reached `base_index`.
 
-        The log may have moved on meanwhile, and the follower need another snapshot.
+        If the leader has compacted again meanwhile, the follower may still need a newer snapshot.
         """
         assert self.snapshot is not None
         return self.match_index >= min(self.snapshot.index, base_index)
 
     def sent_through(self, index: int) -> None:
-        """Entries up to `index` are under way: assume that they will arrive."""
+        """Record that the entries up to `index` were sent, and assume that they will arrive."""
         self.next_index = index + 1
         self.in_flight.append(index)
 
     def acknowledged(self, index: int) -> None:
-        """The follower has everything up to `index`, which is news."""
+        """Record that the follower has all entries up to `index`, which exceeds `match_index`."""
         self.match_index = index
         self.next_index = max(self.next_index, index + 1)
         in_flight = self.in_flight
