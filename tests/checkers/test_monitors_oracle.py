@@ -4,7 +4,6 @@ An idle client begins something, a busy one completes it, or crashes. Operations
 they begin or when they end, so most results are right; now and then one is replaced by another.
 """
 
-import os
 from collections.abc import Callable
 from typing import Any
 
@@ -15,14 +14,14 @@ from hypothesis import strategies as st
 from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.checkers.linearizability.models import IMPOSSIBLE, UNKNOWN, Call, Model, model_named
 from splitbrain.harness.history import History, Op, OpType
+from tests.support import campaigns
 from tests.support.steps import Choices, choices
 
-THOROUGH = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
 EXHAUSTIVE = settings(
-    max_examples=100_000 if THOROUGH else 100,
+    max_examples=campaigns.examples(100, 100_000),
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
-    derandomize=not THOROUGH,
+    derandomize=not campaigns.IS_NIGHTLY,
 )
 
 Begin = Callable[[int, int, list[Any]], tuple[str, Any]]

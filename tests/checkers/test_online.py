@@ -1,6 +1,5 @@
 """Followers say of every prefix of a history what the checkers say, and remember no more than they must."""
 
-import os
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
@@ -15,16 +14,16 @@ from splitbrain.checkers.online_set import SetFollower
 from splitbrain.checkers.set_full import SetFull
 from splitbrain.harness.history import History, Op
 from splitbrain.harness.verdict import Verdict, Violation
+from tests.support import campaigns
 from tests.support.steps import Choices, choices
 
 Recorded = Callable[..., History]
 
-THOROUGH = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
 EXAMPLES = settings(
-    max_examples=100_000 if THOROUGH else 100,
+    max_examples=campaigns.examples(100, 100_000),
     deadline=None,
     suppress_health_check=list(HealthCheck),
-    derandomize=not THOROUGH,
+    derandomize=not campaigns.IS_NIGHTLY,
 )
 
 STEPS = choices(clients=5, least=20, most=40, what=20, how=12)

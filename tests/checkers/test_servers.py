@@ -1,6 +1,5 @@
 """What servers owe even to readers of stale values: one log, and forward."""
 
-import os
 from collections.abc import Callable
 from typing import Any
 
@@ -11,11 +10,10 @@ from hypothesis import strategies as st
 
 from splitbrain.checkers.versions.servers import Servers
 from splitbrain.harness.history import NEMESIS, History
+from tests.support import campaigns
 
 Recorded = Callable[..., History]
 Row = tuple[Any, ...]
-
-THOROUGH = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
 
 
 def did(
@@ -144,9 +142,9 @@ def test_a_server_that_died_begins_anew(recorded: Recorded, fault: str) -> None:
 
 @given(st.integers(0, 10**9))
 @settings(
-    max_examples=100_000 if THOROUGH else 100,
+    max_examples=campaigns.examples(100, 100_000),
     deadline=None,
-    derandomize=not THOROUGH,
+    derandomize=not campaigns.IS_NIGHTLY,
     suppress_health_check=list(HealthCheck),
 )
 def test_honest_servers_are_never_accused(replicated: Callable[..., Any], seed: int) -> None:

@@ -1,7 +1,6 @@
 """Session guarantees: what each forbids, what none does, and an oracle that tries every order of versions."""
 
 import itertools
-import os
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -13,6 +12,7 @@ from hypothesis import strategies as st
 
 from splitbrain.checkers.versions.sessions import GUARANTEES, SINGLE, Sessions
 from splitbrain.harness.history import History, Op, OpType
+from tests.support import campaigns
 from tests.support.oracle import without_the_accused
 from tests.support.steps import Choices, choices
 
@@ -381,9 +381,6 @@ class Oracle:
         ]
 
 
-THOROUGH = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
-
-
 @given(
     choices(clients=3, least=10, most=34, what=20, how=12),
     st.integers(1, 3),
@@ -392,9 +389,9 @@ THOROUGH = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
     st.sampled_from(("linearizable", "unordered")),
 )
 @settings(
-    max_examples=100_000 if THOROUGH else 300,
+    max_examples=campaigns.examples(300, 100_000),
     deadline=None,
-    derandomize=not THOROUGH,
+    derandomize=not campaigns.IS_NIGHTLY,
     suppress_health_check=list(HealthCheck),
 )
 def test_it_agrees_with_the_definitions(

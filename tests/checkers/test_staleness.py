@@ -1,6 +1,5 @@
 """How stale a read was: never more than the bounds say, never less."""
 
-import os
 from collections.abc import Callable
 from typing import Any
 
@@ -10,11 +9,10 @@ from hypothesis import strategies as st
 from splitbrain.checkers.versions._versions import versions
 from splitbrain.checkers.versions.staleness import Staleness, _Measured
 from splitbrain.harness.history import History
+from tests.support import campaigns
 
 Recorded = Callable[..., History]
 Row = tuple[Any, ...]
-
-THOROUGH = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
 
 
 def did(at: float, process: int, f: str, value: Any, node: str = "n1") -> list[Row]:
@@ -109,9 +107,9 @@ def test_without_a_read_of_a_unique_value_nothing_is_known(recorded: Recorded) -
 
 @given(st.integers(0, 10**9), st.floats(0.05, 0.9))
 @settings(
-    max_examples=100_000 if THOROUGH else 300,
+    max_examples=campaigns.examples(300, 100_000),
     deadline=None,
-    derandomize=not THOROUGH,
+    derandomize=not campaigns.IS_NIGHTLY,
     suppress_health_check=list(HealthCheck),
 )
 def test_the_truth_is_within_the_bounds(replicated: Callable[..., Any], seed: int, lag: float) -> None:

@@ -1,6 +1,5 @@
 """Blocking queries: woken by what they wait for, never shown less than before."""
 
-import os
 from collections.abc import Callable
 from random import Random
 from typing import Any
@@ -11,11 +10,11 @@ from hypothesis import strategies as st
 
 from splitbrain.checkers.versions.watch import Watch
 from splitbrain.harness.history import NEMESIS, History
+from tests.support import campaigns
 
 Recorded = Callable[..., History]
 Row = tuple[Any, ...]
 
-THOROUGH = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
 
 CHECKER = Watch(wake=1.0, settle=5.0)
 
@@ -229,9 +228,9 @@ def honest(seed: int, sleeper: bool = False) -> list[Row]:
 
 @given(st.integers(0, 10**9))
 @settings(
-    max_examples=100_000 if THOROUGH else 50,
+    max_examples=campaigns.examples(50, 100_000),
     deadline=None,
-    derandomize=not THOROUGH,
+    derandomize=not campaigns.IS_NIGHTLY,
     suppress_health_check=list(HealthCheck),
 )
 def test_an_honest_store_is_never_accused_and_one_that_sleeps_is(recorded: Recorded, seed: int) -> None:

@@ -1,20 +1,19 @@
 """Arbitrary register histories for Hypothesis, whether or not a system could produce them."""
 
-import os
 from typing import Any
 
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 
 from splitbrain.harness.history import History, Op, OpType
+from tests.support import campaigns
 from tests.support.steps import Choices, choices
 
-NIGHTLY = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
 EXHAUSTIVE = settings(
-    max_examples=100_000 if NIGHTLY else 100,
+    max_examples=campaigns.examples(100, 100_000),
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
-    derandomize=not NIGHTLY,
+    derandomize=not campaigns.IS_NIGHTLY,
 )
 
 

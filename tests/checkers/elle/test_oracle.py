@@ -3,7 +3,6 @@ never accused, and what none explains is never missed."""
 
 from __future__ import annotations
 
-import os
 from typing import Any
 
 import pytest
@@ -13,15 +12,15 @@ from hypothesis import strategies as st
 from splitbrain.checkers.elle.analysis import Options, analyse
 from splitbrain.checkers.elle.transactions import Workload, from_history
 from splitbrain.harness.history import History, Op, OpType
+from tests.support import campaigns
 from tests.support.elle.brute_force import Oracle, Order, read_committed, serializable, snapshot_isolated
 from tests.support.elle.small_histories import hearsay, histories, history_of
 
-THOROUGH = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
 EXHAUSTIVE = settings(
-    max_examples=100_000 if THOROUGH else 100,
+    max_examples=campaigns.examples(100, 100_000),
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
-    derandomize=not THOROUGH,
+    derandomize=not campaigns.IS_NIGHTLY,
 )
 
 MODELS: list[tuple[str, Oracle, Order]] = [

@@ -5,13 +5,11 @@ The cases are those of R. Biswas and C. Enea (OOPSLA 2019), of the tests of dbco
 D. Terry et al. (PDIS 1994). What these tools call read committed and read atomic counts the order of each
 client's transactions in: here that has "strong-session-" before its name.
 
-SPLITBRAIN_NIGHTLY=1 tries every model on 100,000 small histories, half of them of lists. In slices:
-SPLITBRAIN_EXAMPLES=1000 --hypothesis-seed=1, then 2, and so on.
+SPLITBRAIN_NIGHTLY=1 tries every model on 100,000 small histories, half of them of lists.
 """
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from itertools import combinations
 from pathlib import Path
@@ -28,18 +26,18 @@ from splitbrain.checkers.elle.transactions import Workload, from_history
 from splitbrain.checkers.elle.visibility import SIGHTS
 from splitbrain.harness.history import History
 from tests.checkers.elle.conftest import Analyse, Row
+from tests.support import campaigns
 from tests.support.elle.agreement import MODELS, compared
 from tests.support.elle.axioms import guaranteed, is_explained, single_operations
 from tests.support.elle.small_histories import executed, hearsay, histories
 
-THOROUGH = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
 EXHAUSTIVE = settings(
-    max_examples=int(os.environ.get("SPLITBRAIN_EXAMPLES", 50_000)) if THOROUGH else 60,
+    max_examples=campaigns.examples(60, 50_000),
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
-    derandomize=not THOROUGH,
+    derandomize=not campaigns.IS_NIGHTLY,
 )
-CHOSEN = st.just(MODELS) if THOROUGH else st.sampled_from(MODELS).map(lambda model: (model,))
+CHOSEN = st.just(MODELS) if campaigns.IS_NIGHTLY else st.sampled_from(MODELS).map(lambda model: (model,))
 
 
 def agree(history: History, workload: Workload, models: Sequence[str]) -> None:
@@ -53,7 +51,8 @@ PROMISED = [those for n in (2, 3, 4) for those in combinations(GUARANTEES, n)]
 
 @EXHAUSTIVE
 @given(
-    histories("rw-register"), st.just(PROMISED) if THOROUGH else st.sampled_from(PROMISED).map(lambda p: [p])
+    histories("rw-register"),
+    st.just(PROMISED) if campaigns.IS_NIGHTLY else st.sampled_from(PROMISED).map(lambda p: [p]),
 )
 def test_guarantees_promised_together_are_broken_if_and_only_if_nothing_keeps_all(
     history: History, promises: Sequence[Sequence[str]]
@@ -235,7 +234,7 @@ def test_many_appends_that_nobody_read_are_judged_under_every_model(analysed: An
 
 @pytest.mark.parametrize("workload", ["list-append", "rw-register"])
 def test_longer_histories_agree_where_the_definition_needs_no_search(workload: Workload) -> None:
-    for seed in range(2000 if THOROUGH else 40):
+    for seed in range(2000 if campaigns.IS_NIGHTLY else 40):
         agree(executed(Random(seed), workload, transactions=12), workload, (*SIGHTS, *GUARANTEES))
 
 

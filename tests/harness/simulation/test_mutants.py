@@ -7,7 +7,6 @@ have to be found again: `python -m benchmarks.simulated_mutants --names NAME`.
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 import msgspec
@@ -17,9 +16,9 @@ from splitbrain.harness.simulation import words
 from splitbrain.harness.simulation.scenario import Scenario, encode, read, simulate
 from splitbrain.harness.simulation.shrink import shrink
 from splitbrain.harness.simulation.sweep import run_seed
+from tests.support import campaigns
 from tests.support.mutants.catalogue import KEPT, MUTANTS, Mutant
 
-NIGHTLY = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
 FEW = 16
 """Seeds that are tried by default. One of four finds the shyest of QUICK, and which one changes with the
 agent's timing."""
@@ -39,11 +38,13 @@ FOUND = Path(__file__).parents[2] / "support" / "mutants" / "found"
 
 
 @pytest.mark.parametrize(
-    "mutant", [one for one in MUTANTS if NIGHTLY or one.name in QUICK], ids=lambda mutant: mutant.name
+    "mutant",
+    [one for one in MUTANTS if campaigns.IS_NIGHTLY or one.name in QUICK],
+    ids=lambda mutant: mutant.name,
 )
 def test_a_known_bug_is_found(mutant: Mutant) -> None:
     failures = []
-    for seed in range(mutant.seeds if NIGHTLY else FEW):
+    for seed in range(mutant.seeds if campaigns.IS_NIGHTLY else FEW):
         failures.append(run_seed(mutant.plan(), mutant.workload, seed).failure)
         if (failures[-1] or "").startswith(mutant.finds):
             return
@@ -51,11 +52,13 @@ def test_a_known_bug_is_found(mutant: Mutant) -> None:
 
 
 @pytest.mark.parametrize(
-    "mutant", [one for one in MUTANTS if NIGHTLY or one.name in QUICK], ids=lambda mutant: mutant.name
+    "mutant",
+    [one for one in MUTANTS if campaigns.IS_NIGHTLY or one.name in QUICK],
+    ids=lambda mutant: mutant.name,
 )
 def test_the_same_hunt_finds_nothing_in_the_agent_itself(mutant: Mutant) -> None:
     plan = msgspec.structs.replace(mutant.plan(), bug="", system="proconsul")
-    for seed in range(mutant.seeds if NIGHTLY else CLEAN):
+    for seed in campaigns.seeds(CLEAN, mutant.seeds):
         assert run_seed(plan, mutant.workload, seed).failure is None
 
 
@@ -86,7 +89,7 @@ def test_the_same_steps_do_no_harm_to_the_agent_itself(name: str) -> None:
     )
 
 
-@pytest.mark.skipif(not NIGHTLY, reason="minutes: SPLITBRAIN_NIGHTLY=1 shrinks them again")
+@pytest.mark.skipif(not campaigns.IS_NIGHTLY, reason="minutes: SPLITBRAIN_NIGHTLY=1 shrinks them again")
 @pytest.mark.parametrize("name", KEPT)
 def test_whoever_shrinks_a_famous_bug_gets_the_same_few_steps(name: str) -> None:
     (mutant,) = (one for one in MUTANTS if one.name == name)

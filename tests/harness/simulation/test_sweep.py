@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import subprocess
 import sys
@@ -22,9 +21,13 @@ from splitbrain.harness.simulation.shrink import shrink
 from splitbrain.harness.simulation.sweep import Plan, Seed, Tally, parse_seeds, reached, run_seed, sweep
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.proconsul import Proconsul
+from tests.support import campaigns
 
-NIGHTLY = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
-LONG = () if NIGHTLY else ("leader", "semaphore", "events", "services", "mutex", "bank", "long-fork")
+LONG = (
+    ()
+    if campaigns.IS_NIGHTLY
+    else ("leader", "semaphore", "events", "services", "mutex", "bank", "long-fork")
+)
 """Workloads that take long, or resemble others, and that tests/workloads runs, too."""
 PROMISED = Proconsul().promises(Options(nodes=("n1", "n2", "n3", "n4", "n5"), servers=5))
 WORKLOADS = tuple(name for name in workloads.registry() if name in PROMISED and name not in LONG)
@@ -36,11 +39,11 @@ them."""
 
 def test_no_seed_breaks_proconsul(tmp_path: Path) -> None:
     """Every workload, every fault: no violation, and no lost liveness."""
-    seeds = range(1000) if NIGHTLY else BY_DAY
+    seeds = campaigns.seeds(0, 1000) if campaigns.IS_NIGHTLY else BY_DAY
     plan = Plan(workloads=WORKLOADS, time_limit=15.0)
-    if not NIGHTLY:  # few operations beside many faults find more than many do
+    if not campaigns.IS_NIGHTLY:  # few operations beside many faults find more than many do
         plan = msgspec.structs.replace(plan, time_limit=6.0, rate=20.0)
-    tally = sweep(plan, seeds, jobs=None if NIGHTLY else 1, failures=tmp_path)
+    tally = sweep(plan, seeds, jobs=None if campaigns.IS_NIGHTLY else 1, failures=tmp_path)
     assert not tally.failures, "\n".join(tally.lines())
     assert tally.seeds == len(seeds) * len(WORKLOADS)
     reached = {

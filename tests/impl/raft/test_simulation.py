@@ -30,8 +30,8 @@ from splitbrain.impl.simulation.raft.settings import (
     swarm,
 )
 from splitbrain.impl.simulation.raft.simulation import Simulation
+from tests.support import campaigns
 
-NIGHTLY = os.environ.get("SPLITBRAIN_NIGHTLY") == "1"
 ROOT = Path(__file__).parents[3]
 
 
@@ -49,7 +49,7 @@ def mixture(seed: int) -> Setting:
 
 def test_every_promise_holds_under_mixtures_of_faults_and_every_fault_is_met() -> None:
     reached: Counter[str] = Counter()
-    for seed in range(5000 if NIGHTLY else 90):
+    for seed in range(5000 if campaigns.IS_NIGHTLY else 90):
         reached += simulate(seed, mixture(seed)).reached
     records: tuple[RecordKind, ...] = ("vote", "term", "entries", "snapshot")
     wanted = [f"power cut: {record} {when}" for record in records for when in ("written", "synced", "sent")]
@@ -103,9 +103,9 @@ SETTINGS = st.builds(
 
 
 @settings(
-    max_examples=2000 if NIGHTLY else 50,
+    max_examples=campaigns.examples(50, 2000),
     deadline=None,
-    derandomize=not NIGHTLY,
+    derandomize=not campaigns.IS_NIGHTLY,
     suppress_health_check=[HealthCheck.too_slow],
 )
 @given(seed=st.integers(0, 2**32), setting=SETTINGS)

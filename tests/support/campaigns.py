@@ -1,0 +1,32 @@
+"""The size of the long random campaigns.
+
+With SPLITBRAIN_NIGHTLY=1 they take more than ten processor hours. SPLITBRAIN_SLICE=K/N runs the Kth of N
+equal parts, so that several machines or nights can share them.
+"""
+
+import os
+import re
+
+import pytest
+
+IS_NIGHTLY = bool(os.environ.get("SPLITBRAIN_NIGHTLY"))
+
+
+def parse_slice(text):
+    match = re.fullmatch(r"(\d+)/(\d+)", text)
+    if match is None or not 1 <= int(match[1]) <= int(match[2]):
+        raise pytest.UsageError(f"SPLITBRAIN_SLICE={text}: write K/N with K from 1 to N, such as 3/40")
+    return int(match[1]), int(match[2])
+
+
+_SLICE, _SLICES = parse_slice(os.environ.get("SPLITBRAIN_SLICE") or "1/1")
+
+
+def examples(default, nightly):
+    """Return how many examples Hypothesis tries. At night they are random, so the slices differ."""
+    return max(default, -(-nightly // _SLICES)) if IS_NIGHTLY else default
+
+
+def seeds(default, nightly):
+    """Return the first `default` seeds, or at night this slice of the first `nightly` ones."""
+    return range(_SLICE - 1, nightly, _SLICES) if IS_NIGHTLY else range(default)
