@@ -32,6 +32,10 @@ class Indeterminate(Exception):
         self.received = received
 
 
+class Unanswered(Indeterminate):
+    """No response has come yet. The client stays in use, so that its connection outlives the fault."""
+
+
 class ClientError(Exception):
     """A client inside the cluster raised an unexpected exception. The message says what and where."""
 

@@ -34,7 +34,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.errors import raised
+from splitbrain.harness.errors import Unanswered, raised
 from splitbrain.harness.generator import (
     PENDING,
     Context,
@@ -434,7 +434,7 @@ class Interpreter:
             return ended, not isinstance(refusal, Disconnected)
         except Indeterminate as doubt:
             value = operation.value if doubt.received is None else {"received": doubt.received}
-            return ("info", value, str(doubt) or "indeterminate"), False
+            return ("info", value, str(doubt) or "indeterminate"), isinstance(doubt, Unanswered)
         except TimeoutError:
             return ("info", operation.value, f"no answer within {self._operation_timeout:g} s"), False
         except SetupError as mistake:  # it says itself what to mend
