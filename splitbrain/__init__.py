@@ -45,6 +45,7 @@ __all__ = (
     "Interactive",
     "Locating",
     "Locking",
+    "Maintainable",
     "Model",
     "Nemesis",
     "Numbering",
@@ -86,6 +87,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.history import History, Op, Versioned
     from splitbrain.harness.systems import (
         Exemption,
+        Maintainable,
         Operated,
         Options,
         Promise,
@@ -134,6 +136,7 @@ else:
         "harness.generator": ("Operation", "Source"),
         "harness.history": ("History", "Op", "Versioned"),
         "harness.systems": (
+            "Maintainable",
             "Operated",
             "Options",
             "Promise",
