@@ -144,7 +144,9 @@ def _maven(artifact: str, *libraries: str) -> Source:
             f"<artifactId>release</artifactId><version>0</version><dependencies>{dependencies}</dependencies>"
             "</project>"
         )
-        _run(directory, "mvn", "--batch-mode", "dependency:copy-dependencies", "-DoutputDirectory=lib")
+        # Some versions depend on Logback, which logs at debug level unless it is configured.
+        flags = ("-DoutputDirectory=lib", "-DexcludeGroupIds=ch.qos.logback")
+        _run(directory, "mvn", "--batch-mode", "dependency:copy-dependencies", *flags)
 
     return Source(install, lambda directory: ["java", "-cp", str(directory / "lib" / "*")])
 
@@ -156,6 +158,8 @@ _SOURCES: Mapping[str, Source] = {
         "org.apache.zookeeper:zookeeper",
         "io.dropwizard.metrics:metrics-core:4.1.12.1",
         "org.xerial.snappy:snappy-java:1.1.10.5",
+        "org.slf4j:slf4j-api:2.0.13",
+        "org.slf4j:slf4j-simple:2.0.13",  # the servers log nothing without a binding
     ),
     "redis": _conda("redis-server", "bin/redis-server"),
     "redis-cluster": _conda("redis-server", "bin/redis-server"),
