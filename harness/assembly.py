@@ -288,10 +288,16 @@ def _checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
         time_limit=test.time_limit,
     )
     compared = isinstance(test.system, Replicated) and (test.script is None or test.script.final)
-    judges = [*own, *([Replicas()] if compared else [])]
+    judges = [limit_to_promise(one, test.promise, test.nodes) for one in own]
+    if compared:
+        # Replicas must converge even if the system does not give the workload's promise.
+        judges.append(
+            limit_to_promise(Replicas(), test.promise and replace(test.promise, given=True), test.nodes)
+        )
     if test.promise is not None and test.promise.totally_available:
-        judges.append(TotalAvailability(excused=(NOT_SENT, MISMATCH, UNSUPPORTED)))
-    return [*(limit_to_promise(one, test.promise, test.nodes) for one in judges), faults]
+        available = TotalAvailability(excused=(NOT_SENT, MISMATCH, UNSUPPORTED))
+        judges.append(limit_to_promise(available, test.promise, test.nodes))
+    return [*judges, faults]
 
 
 def unpromised(test: Test) -> str | None:
