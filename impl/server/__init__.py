@@ -1,5 +1,6 @@
-"""The agent: the asyncio shell around the cores, and the only part that touches the ports.
+"""The agent: the asyncio shell that connects the Raft and gossip cores to the clock, disk and network.
 
-`agent` puts the parts together; `driver` runs the Raft core; `pool` runs the gossip core; `transport` is the
-server port, with `frames` on it; `requests` is what agents ask of each other; `routing` decides who answers.
+`agent` assembles the parts. `driver` runs the Raft core, and `pool` runs the gossip core. `server_port`
+accepts connections from other agents, `rpc` carries their requests, and `routing` decides which server
+handles one.
 """

@@ -1,6 +1,6 @@
-"""One agent: a member of the gossip pool, and a server of the Raft cluster if it is told to be one.
+"""The agent: a member of the LAN gossip pool and, in server mode, of the Raft cluster.
 
-The classes of its parts are parameters, so that a test can put in one with a known bug.
+The classes of its parts are parameters, so that a test can substitute one with a known bug.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ async def _nothing_to_read() -> Sequence[str]:
 
 
 class Agent:
-    """A server or client agent on its ports."""
+    """A server or client agent. It reaches the machine only through `ports`."""
 
     routes = ROUTES
     tables = TABLES
@@ -86,13 +86,13 @@ class Agent:
         self._make_driver = driver
         self._make_leadership = leadership
         self._addresses: dict[str, Address] = {}
-        """Of the servers that gossip shows, by id."""
-        # Of its own, so that who is elected does not depend on what gossip and clients draw: a simulated run
-        # in which one of them does less is then the same run otherwise.
+        """The RPC address of each server that gossip has reported alive, by server id."""
+        # Elections have their own generator, so they do not depend on how many numbers gossip and clients
+        # draw. Removing work from a simulated run then leaves its elections unchanged.
         self._election_chance = Random(ports.random.getrandbits(64))
         self._servers = ServerList(ports.random)
         self.tls = Contexts(config.tls)
-        """With whose certificates it speaks; a reload puts in others."""
+        """The current TLS contexts. A reload replaces them."""
         network = RpcNetwork(ports.network, lambda: self.tls, self._datacenter_of, config.dns.domain)
         to_servers = replace(ports, network=network)
         self._router = Router(config, to_servers, self._servers, self._address_of)
@@ -116,7 +116,7 @@ class Agent:
             PoolKeys(config, ports, "lan"),
         )
         self.wan: Wan | None = None
-        """On a server, unless it is told to know no other datacenters."""
+        """The WAN pool. None on a client agent, and on a server whose WAN port is disabled."""
         self._guard = None
         if config.acl.enabled:
             self._guard = Guard(config, ports, self.tokens, self.request, BETWEEN_SERVERS)
@@ -125,8 +125,8 @@ class Agent:
         self.local = Local(config, ports, self.request, self.members, self.tokens)
         self.events = Heard(config.node_name, self.local)
         self.reload: Callable[[], Awaitable[Sequence[str]]] = _nothing_to_read
-        """Go over to the configuration files as they are by now. Returns the keys that wait for a restart.
-        Raises RequestFailed, and then nothing has changed. Whoever has read the files puts it in here."""
+        """Reload the configuration files, and return the changed keys that need a restart. If this raises
+        RequestFailed, nothing has changed. The code that reads the files installs this callback."""
         self._driver: Driver | None = None
         self._membership: Membership | None = None
         self._leadership: Leadership | None = None
@@ -136,18 +136,20 @@ class Agent:
         self._failures = 0
         self._stopped = asyncio.Event()
         self._failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        """Never done but by an exception: what ended a client agent."""
+        """Fails with the exception that ended a client agent. It never gets a result."""
         self._leaving = False
         self._leave: asyncio.Task[None] | None = None
 
-    # --- Life
+    # --- Starting and stopping
 
     async def start(self) -> None:
-        """Bring it up. Raises OSError (a port is taken), Corrupt or DiskFailed; then it must be stopped."""
+        """Start the agent. Raises OSError (a port is taken), Corrupt or DiskFailed; call `stop` after
+        those."""
         if self.config.server:
             await self._start_server()
         if self.wan is not None:
-            await self._open_wan(self.wan)  # first: a server that appears in the LAN pool is asked into it
+            # Open the WAN pool first: other servers add this one to it as soon as it appears in the LAN pool.
+            await self._open_wan(self.wan)
         await self._pool.open()
         if self.wan is not None:
             self._begin(self.wan.join_configured())
@@ -189,7 +191,7 @@ class Agent:
 
     @property
     def raft(self) -> Raft | None:
-        """The core, to look at, if this is a server that has started."""
+        """The Raft core, for inspection only. None unless this is a server that has started."""
         return None if self._driver is None else self._driver.core
 
     async def _start_server(self) -> None:
@@ -240,7 +242,7 @@ class Agent:
         )
 
     def _begin(self, work: Coroutine[None, None, None]) -> None:
-        """Do it beside everything else. An agent whose work nobody does is worse than no agent."""
+        """Run `work` as a background task. If it raises an exception, the whole agent fails."""
 
         def ended(task: asyncio.Task[None]) -> None:
             error = None if task.cancelled() else task.exception()
@@ -256,7 +258,8 @@ class Agent:
         self._tasks.append(task)
 
     async def run(self) -> None:
-        """Until it is stopped. Raises what ended it otherwise (DiskFailed, InvariantViolation, ...)."""
+        """Wait until the agent stops. Raises the error that ended it (DiskFailed, InvariantViolation,
+        ...)."""
         stopped = asyncio.get_running_loop().create_task(self._stopped.wait())
         failed = self._failed if self._driver is None else self._driver.failed
         waiting: list[asyncio.Future[object]] = [
@@ -269,7 +272,7 @@ class Agent:
             failed.result()
 
     async def stop(self, leave: bool) -> None:
-        """End it, after a word to the others if `leave`. Idempotent."""
+        """Stop the agent. With `leave`, leave the cluster gracefully first. Idempotent."""
         if self._stopped.is_set():
             return
         if leave:
@@ -291,15 +294,16 @@ class Agent:
         self._stopped.set()
 
     async def hand_over(self) -> None:
-        """Have another server lead, if this one does: nobody has to wait for an election."""
+        """Transfer leadership if this server is the leader, so that the cluster need not wait for an
+        election."""
         if self._membership is not None:
             await self._membership.hand_over()
 
     async def leave(self) -> None:
         """Leave the cluster gracefully and stop (Consul: server.go, Leave).
 
-        A leader hands over first. Then gossip says that we leave, whereupon the leader takes a server out of
-        the Raft configuration, which is waited for.
+        A leader transfers leadership first. The agent then announces its leave by gossip. A server also waits
+        for the leader to remove it from the Raft configuration.
         """
         if self._leaving:
             await self._stopped.wait()
@@ -315,7 +319,7 @@ class Agent:
     # --- Requests
 
     async def request(self, request: Request[Result], options: Options = DEFAULT) -> Reply[Result]:
-        """Answer it, from here or wherever the answer is. Raises RequestFailed."""
+        """Handle a request locally or forward it to a server, and return the reply. Raises RequestFailed."""
         self._requests += 1
         self.limits.admit_own(request)
         if self._driver is not None:
@@ -327,12 +331,12 @@ class Agent:
             raise
 
     async def _answer(self, request: Request[Result], options: Options, forwarded: bool) -> Reply[Result]:
-        """Answer another agent's call. Raises RequestFailed."""
+        """Handle an RPC from another agent. Raises RequestFailed."""
         self.limits.admit(request, self._router.core.role)
         return await self._router.answer(request, options, forwarded)
 
     async def authority(self, token: str) -> Authority:
-        """What whoever has the token may do. Raises RequestFailed."""
+        """Return the permissions of an ACL token. Raises RequestFailed."""
         return UNLIMITED if self._guard is None else await self._guard.authority(token)
 
     # --- Members
@@ -341,7 +345,7 @@ class Agent:
         return [self._pool] if self.wan is None else [self._pool, self.wan.pool]
 
     def members(self) -> list[Member]:
-        """Everyone known to gossip, sorted by name."""
+        """Return the members of the LAN pool, sorted by name."""
         return self._pool.gossip.members()
 
     def local_member(self) -> Member:
@@ -356,7 +360,8 @@ class Agent:
     async def join(self, addresses: Sequence[str], *, wan: bool = False) -> int:
         """Join the agents at "host" or "host:port", or with `wan` the servers of other datacenters.
 
-        Returns how many were reached; RequestFailed if none."""
+        Returns how many were reached. Raises RequestFailed if none was.
+        """
         pool = self._pool
         if wan:
             if self.wan is None:
@@ -374,7 +379,7 @@ class Agent:
         return joined
 
     async def begin_leaving(self) -> None:
-        """`leave`, but do not wait until it is over: only until the others can know."""
+        """Start `leave` in the background, and return once the leave has been broadcast to the LAN pool."""
         if self._leave is None:
             self._leave = asyncio.get_running_loop().create_task(self.leave())
         told = asyncio.ensure_future(self._pool.told_all())
@@ -385,12 +390,14 @@ class Agent:
         return str(UUID(int=self._ports.random.getrandbits(128), version=4))
 
     def wall_time(self) -> str:
-        """The present, in ISO 8601, for people."""
+        """Return the wall-clock time in ISO 8601, for display."""
         return datetime.fromtimestamp(self._ports.clock.wall_ns() / 1e9, UTC).isoformat()
 
     def force_leave(self, name: str, prune: bool, *, wan: bool = False) -> None:
-        """Turn a failed member into one that left; of another datacenter if `wan`. Raises RequestFailed for a
-        name that nobody has."""
+        """Mark a failed member as left; with `wan`, only in the WAN pool.
+
+        Raises RequestFailed if no member has this name.
+        """
         known = not wan and self._pool.force_leave(name, prune)
         if self.wan is not None:
             far = (
@@ -403,7 +410,7 @@ class Agent:
             raise RequestFailed(f"agent: No node found with name '{name}'")
 
     def _address_of(self, server: str) -> Address | None:
-        """Of a server's port: as gossip has it, else as the Raft configuration has it."""
+        """Return a server's RPC address, from gossip or else from the Raft configuration."""
         address = self._addresses.get(server)
         if address is None and self._driver is not None:
             known = self._driver.core.configuration.get(server)
@@ -411,11 +418,11 @@ class Agent:
                 try:
                     return parse_address(known.address, self.config.server_port)
                 except ValueError:
-                    return None  # whoever said so: it is no reason to end, at this start and every other
+                    return None  # a malformed address in the log must not crash the agent at every start
         return address
 
     def _datacenter_of(self, server: Address) -> str:
-        """Where the server at this address is."""
+        """Return the datacenter of the server at this address."""
         elsewhere = None if self.wan is None else self.wan.datacenter_of(server)
         return elsewhere or self.config.datacenter
 
@@ -435,7 +442,7 @@ class Agent:
             server = server_info(member, self.config.datacenter)
             if server is not None:
                 if member.status == "alive":
-                    # Of one that is back with another name: the old one has no say.
+                    # A server may return under a new name. Only the live member's address counts.
                     self._addresses[server.id] = server.address
                     self._router.incompatible.pop(server.id, None)
                     servers.append(server)
@@ -467,11 +474,11 @@ class Agent:
             config.retry_max,
         )
 
-    # --- For the metrics
+    # --- Metrics
 
     @property
     def samples(self) -> Samples:
-        """What was measured since the start."""
+        """The timing samples collected since the agent started."""
         if self._driver is not None:
             self._router.samples["raft.commitTime", ()] = self._driver.counts.commit_ms
         return self._router.samples

@@ -1,4 +1,4 @@
-"""The tokens that an agent has for itself: told by its configuration, or while it runs.
+"""The agent's own ACL tokens, from its configuration or set through the API.
 
 Source: Consul, agent/token/store.go and persistence.go.
 """
@@ -16,7 +16,7 @@ from splitbrain.impl.ports import Disk
 from splitbrain.impl.state.errors import StateError
 
 FILE = "acl-tokens.json"
-"""On the agent's disk, if it is told to keep them (`acl.enable_token_persistence`)."""
+"""The file that stores tokens set through the API, if `acl.enable_token_persistence` is on."""
 FORMAT_VERSION = 1
 
 NAMES = {
@@ -25,20 +25,20 @@ NAMES = {
     "agent_recovery": "agent_recovery",
     "replication": "replication",
     "config_file_service_registration": "config_file_service_registration",
-    # As they were called before.
+    # Legacy names.
     "acl_token": "default",
     "acl_agent_token": "agent",
     "acl_agent_master_token": "agent_recovery",
     "agent_master": "agent_recovery",
     "acl_replication_token": "replication",
 }
-"""As clients call them."""
+"""Maps each token name that the HTTP API accepts to its canonical name."""
 
 log = logging.getLogger("agent.acl")
 
 
 class _Told(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What an agent was told while it ran."""
+    """The tokens set through the API. They override the configured ones."""
 
     agent: str | None = None
     agent_recovery: str | None = None
@@ -51,10 +51,10 @@ class _Told(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class AgentTokens:
-    """Of one agent."""
+    """The ACL tokens that one agent uses for its own requests and as defaults."""
 
     def __init__(self, config: AclConfig, disk: Disk) -> None:
-        """Raises StateError if the file is damaged."""
+        """Load the persisted tokens. Raises StateError if the file is damaged."""
         self._config = config
         self._disk = disk
         self._told = _Told()
@@ -65,7 +65,7 @@ class AgentTokens:
             except msgspec.MsgspecError as error:
                 raise StateError(f"{FILE} in the data directory is damaged. Remove it") from error
         self.default = self._get("default")
-        """Of requests that have none."""
+        """The token for requests that carry none."""
 
     def configure(self, config: AclConfig) -> None:
         """Use the tokens of a reloaded configuration. A token that was set through the API has priority."""
@@ -82,7 +82,7 @@ class AgentTokens:
 
     @property
     def agent(self) -> str:
-        """Of what the agent does by itself."""
+        """The token for the agent's internal operations."""
         return self._get("agent") or self.default
 
     @property
@@ -91,12 +91,15 @@ class AgentTokens:
 
     @property
     def registration(self) -> str:
-        """Of the services that the configuration defines."""
+        """The token for registering the services and checks of the configuration files."""
         return self._get("config_file_service_registration") or self.default
 
     async def tell(self, name: str, token: str) -> None:
-        """Use this one from now on. KeyError if nobody knows what it is for; OSError if it cannot be kept."""
-        async with self._telling:  # who is told two at once has both
+        """Set the agent token `name`, and save it if token persistence is on.
+
+        Raises KeyError for an unknown name, and OSError if saving fails.
+        """
+        async with self._telling:  # concurrent updates must not overwrite each other
             told = msgspec.structs.replace(self._told, **{NAMES[name]: token})
             if self._config.enable_token_persistence:
                 await self._disk.replace(FILE, msgspec.json.encode(add_version(told, FORMAT_VERSION)))

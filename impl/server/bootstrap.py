@@ -1,15 +1,15 @@
-"""How a cluster begins: with one first configuration, whoever starts when, and whatever is cut meanwhile.
+"""Bootstraps a cluster with exactly one initial configuration, despite any start order or partition.
 
-`bootstrap_expect` servers agree on it by single-decree Paxos (Lamport, "Paxos Made Simple", 2001). One
-proposes; so many others have to promise that they take part in nothing earlier, and then to accept; both are
-on disk before they are said. Any two groups of so many servers have a member in common, as long as fewer than
-twice as many ever start, and it is that member who passes on what may have been decided: there is never a
-second first configuration (`tests/impl/server/test_bootstrap.py`). An emptied disk makes another server.
+`bootstrap_expect` servers agree on the configuration by single-decree Paxos (Lamport, "Paxos Made Simple",
+2001). A proposer needs that many promises, and then that many acceptances. An acceptor writes both to disk
+before it responds. As long as fewer than twice `bootstrap_expect` servers ever start, any two quorums share a
+member, and that member reports any configuration that may have been decided. So there is never a second
+initial configuration (`tests/impl/server/test_bootstrap.py`). A server with a wiped disk counts as a new one.
 
-Where more start, two clusters can arise. Each has an id, and takes no server of the other (`membership`).
+If more servers start, two clusters can form. Each has an id and refuses the other's servers (`membership`).
 
-(Consul, server_serf.go, maybeBootstrap: each server writes down what it sees, and hopes that all see the
-same.)
+Consul (server_serf.go, maybeBootstrap) instead has each server write down the servers that it sees, and
+assumes that all see the same.
 """
 
 from __future__ import annotations
@@ -30,17 +30,17 @@ from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.rpc import ConnectionLost, Unreachable
 
 FILE = "founding"
-"""In the data directory."""
+"""The file in the data directory that stores the `Ledger`."""
 FORMAT_VERSION = 1
 
 TURN_NS = 200_000_000
-"""Servers propose one after the other, in the order of their ids: two at a time would only be in each other's
-way."""
+"""The delay between servers' proposals. They propose in order of id, because concurrent proposers would
+preempt each other."""
 
 ANSWER_SECONDS = 2.0
 
 ROUND_STEP_MAX = 2**32
-"""One message with the last number there is would else end all rounds."""
+"""How far one message can raise the round. A message with the largest number would block all later rounds."""
 
 Result = TypeVar("Result")
 
@@ -48,7 +48,7 @@ log = logging.getLogger("agent.server")
 
 
 class Ballot(msgspec.Struct, frozen=True, order=True, array_like=True):
-    """An attempt, and who makes it. Later ones overrule earlier ones."""
+    """A Paxos ballot number: a round and its proposer. A higher ballot supersedes a lower one."""
 
     round: int = 0
     server: str = ""
@@ -60,35 +60,35 @@ class Accepted(msgspec.Struct, frozen=True):
 
 
 class Ledger(msgspec.Struct, frozen=True):
-    """What a server has on disk of it."""
+    """The Paxos state that a server persists."""
 
     promised: Ballot = Ballot()
-    """It takes part in nothing earlier."""
+    """The highest ballot promised. Lower ballots are rejected."""
     accepted: Accepted | None = None
     founded: Configuration | None = None
-    """What was decided."""
+    """The decided configuration, once it is known."""
 
 
 class Mistaken(RequestFailed):
-    """This is another server: whoever asks has an address from before."""
+    """A request was meant for another server: the caller has an outdated address."""
 
     def __init__(self, server: str) -> None:
         super().__init__(f"this is not server {server}")
 
 
 class Word(msgspec.Struct, frozen=True):
-    """What a server says of itself."""
+    """The response to `Promise`: the acceptor's Paxos state."""
 
     ledger: Ledger
     member: bool
-    """Of a cluster that has begun."""
+    """Whether the server already belongs to a cluster."""
 
 
 class Promise(Inquiry[Word], frozen=True, tag="Founding.Promise"):
-    """Take part in nothing earlier than this. It is promised if the ledger says so."""
+    """Paxos phase 1: a request to reject all lower ballots. The returned ledger shows if it was granted."""
 
     server: str
-    """Who is asked: one that is taken for two would count as two."""
+    """The id of the intended recipient, so that one server cannot be counted as two."""
     ballot: Ballot
 
     async def answer(self, server: Standing) -> Word:
@@ -96,7 +96,7 @@ class Promise(Inquiry[Word], frozen=True, tag="Founding.Promise"):
 
 
 class Accept(Inquiry[bool], frozen=True, tag="Founding.Accept"):
-    """Accept this as the first configuration, unless something later was promised."""
+    """Paxos phase 2: a request to accept an initial configuration, unless a higher ballot was promised."""
 
     server: str
     ballot: Ballot
@@ -109,7 +109,7 @@ class Accept(Inquiry[bool], frozen=True, tag="Founding.Accept"):
 
 
 class Begin(Inquiry[bool], frozen=True, tag="Founding.Begin"):
-    """It is decided."""
+    """The announcement of the decided initial configuration."""
 
     configuration: Configuration
 
@@ -132,16 +132,16 @@ def _founder_of(server: Standing) -> Founder:
 
 
 class Founder:
-    """One server's part in it, as long as it is of no cluster."""
+    """One server's Paxos proposer and acceptor, used until the server belongs to a cluster."""
 
     def __init__(self, server: str, driver: Driver, disk: Disk) -> None:
-        """Raises msgspec.DecodeError if the file is damaged."""
+        """Load the ledger. Raises msgspec.DecodeError if the file is damaged."""
         self._server = server
         self._driver = driver
         self._disk = disk
         self._writing = asyncio.Lock()
         self._round = 0
-        """The latest that anybody has told of."""
+        """The highest round that an acceptor has reported."""
         self._ledger = Ledger()
         if FILE in disk.names():
             self._ledger = msgspec.msgpack.decode(disk.read(FILE), type=Ledger)
@@ -153,17 +153,17 @@ class Founder:
 
     @property
     def has_to_be_added(self) -> bool:
-        """Whether there is a cluster that began without this server."""
+        """Whether the cluster was bootstrapped without this server."""
         return self._ledger.founded is not None and self._ledger.founded.get(self._server) is None
 
     def known_as(self, server: str) -> Founder:
-        """Itself, if that is its id. Raises RequestFailed."""
+        """Return `self` if `server` is this server's id. Raises RequestFailed otherwise."""
         if server != self._server:
             raise Mistaken(server)
         return self
 
     async def go_on(self) -> None:
-        """Begin, if that was decided before the power went."""
+        """Finish a bootstrap that was decided before the last restart."""
         if self._ledger.founded is not None:
             await self.begin(self._ledger.founded)
 
@@ -184,11 +184,12 @@ class Founder:
         return ballot.round <= self._ledger.promised.round + ROUND_STEP_MAX
 
     async def begin(self, configuration: Configuration) -> None:
-        """Take part in the cluster, if this server is one of its first members and has not begun yet.
+        """Record the decided configuration, and bootstrap Raft if this server is in it and has no cluster
+        yet.
 
-        Raises RequestFailed if the configuration makes no sense.
+        Raises RequestFailed if the configuration has no voter.
         """
-        if not configuration.voters:  # it would be kept, and end the server at every start
+        if not configuration.voters:  # it would be persisted, and crash the server at every start
             raise RequestFailed("no first configuration: nobody votes")
         async with self._writing:
             if self._ledger.founded is None:
@@ -204,9 +205,10 @@ class Founder:
     # --- Proposing
 
     async def propose(self, servers: Sequence[ServerInfo], expect: int, asking: Asking, ports: Ports) -> bool:
-        """Try to have a first configuration decided, or to learn the one that was. These servers take part.
+        """Run one Paxos round among `servers` to decide the initial configuration, or to learn the decided
+        one.
 
-        Returns whether there is a cluster now, with this server or without it.
+        Returns whether a cluster exists afterwards, with or without this server.
         """
         if self._ledger.founded is not None:
             await self.begin(self._ledger.founded)
@@ -220,7 +222,7 @@ class Founder:
             return True
         if decided is None:
             promised = [server for server, ledger in ledgers.items() if ledger.promised == ballot]
-            if len(promised) < expect:  # somebody else is at it, or there are too few
+            if len(promised) < expect:  # another server is proposing, or too few responded
                 self._round = max((one.promised.round for one in ledgers.values()), default=0)
                 await ports.clock.sleep(ports.random.randrange(TURN_NS))
                 return False
@@ -241,7 +243,7 @@ class Founder:
     async def _ask_all(
         self, servers: Sequence[ServerInfo], inquire: Callable[[str], Inquiry[Result]], asking: Asking
     ) -> dict[str, Result]:
-        """The answers, by the servers' ids; some may be missing."""
+        """Send a request to each server, and return the responses by server id. Failed calls are left out."""
 
         async def ask(server: ServerInfo) -> tuple[str, Result] | None:
             inquiry = inquire(server.id)

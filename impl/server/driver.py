@@ -1,20 +1,20 @@
-"""Runs the Raft core: messages and time in, effects out, in the order in which they are safe.
+"""Runs the Raft core: feeds it messages and time, and carries out its effects in a safe order.
 
 Rules
 -----
-1. Only this module touches the core. Every input is followed by `_process`, at most once per turn of the
-   event loop, so that what comes together is handled together.
-2. What has to be on disk first waits for the writer: one task that appends and syncs, in order, everything
-   that has gathered while it was busy (group commit: one sync for all of it).
-3. A proposal is answered when it is applied here, or when leadership is lost: then nobody knows. Entries are
-   applied in order, and at once, but for a `LongCommand`, for many together (after a restart), and behind a
-   snapshot of the leader, which is restored first: heartbeats go on meanwhile.
-4. Any failure of the disk, any violated invariant and any error not foreseen ends the driver: `failed` gets
-   the exception, and nothing more is acknowledged.
+1. Only this module changes the core. Every input schedules `_process`, at most once per turn of the event
+   loop, so inputs that arrive together are handled as a batch.
+2. Effects that depend on the disk wait for the writer. The writer is one task that appends, in order,
+   everything queued while it was busy, and then syncs once (group commit).
+3. A proposal completes when it is applied here, or with an unknown outcome when leadership is lost. Entries
+   are applied in order, and usually at once. A background task applies a `LongCommand`, a large batch (after
+   a restart), and the entries behind a snapshot from the leader, so that heartbeats continue meanwhile.
+4. Any disk failure, violated invariant or unexpected error stops the driver: `failed` gets the exception, and
+   nothing more is acknowledged.
 
-Proposals wait while the writer is busy and are then proposed together: one AppendEntries for all of them
-costs as much as for one. But not for long: a quorum of others may have them on disk before a slow disk here
-has.
+Proposals are queued while the writer is busy and then proposed together, because one AppendEntries for all of
+them costs as much as for one. The wait is bounded: a quorum of followers may persist them sooner than a slow
+disk here.
 """
 
 from __future__ import annotations
@@ -53,35 +53,36 @@ from splitbrain.impl.telemetry.samples import Sample
 TRANSFER_POLL_NS = 50_000_000
 
 SNAPSHOT_BYTES = 4 * 1024 * 1024
-"""So much that was applied since the last snapshot, and more than is in that, is worth another, however few
-entries it is in: it would all be applied again after a restart."""
+"""A snapshot is due, whatever the number of entries, once the bytes applied since the last snapshot exceed
+both this and that snapshot's size. Otherwise a restart would have to replay them all."""
 
 LARGE_STATE_ROWS = 200_000
 SNAPSHOT_TURN_NS = 3_000_000_000
 
 APPLIED_AT_ONCE = 256
-"""Entries, until others have their turn: some milliseconds."""
+"""How many entries are applied before yielding to the event loop. They take a few milliseconds."""
 APPLIED_BYTES_AT_ONCE = 64 * 1024
-"""Or fewer large ones: a transaction may take as long as a hundred others."""
+"""How many bytes are applied before yielding. One transaction may take as long as a hundred small entries."""
 
 WRITER_PATIENCE_NS = 50_000_000
-"""How long proposals wait for a write that is under way."""
+"""The longest that proposals wait for a write in progress."""
 
 log = logging.getLogger("agent.raft")
 
 
 def until_turn_ns(server: str, configuration: Configuration, wall_ns: int) -> int:
-    """Servers take turns at snapshots of a large state.
+    """Return the time until this server's turn to snapshot a large state.
 
-    A snapshot of a million rows stalls a server for about as long as the leader's lease lasts. The leader
-    would step down if its followers stalled together. Wrong wall clocks cost nothing but this protection.
+    Servers take turns, because a snapshot of a million rows stalls a server for about as long as the leader's
+    lease lasts. The leader would step down if its followers stalled together. Wrong wall clocks only disable
+    this protection.
     """
     servers = sorted({server, *configuration.voters})
     return (servers.index(server) * SNAPSHOT_TURN_NS - wall_ns) % (len(servers) * SNAPSHOT_TURN_NS)
 
 
 class LeadershipLost(Exception):
-    """The proposal may be committed yet, or never."""
+    """Leadership ended while a proposal was pending. The proposal may or may not be committed."""
 
     def __init__(self) -> None:
         super().__init__("leadership lost while committing log")
@@ -95,7 +96,8 @@ class _Proposal:
 
 @dataclass(slots=True)
 class _Write:
-    """Work for the writer: persist these effects, or pass a marker on once all before it is durable."""
+    """A job for the writer: effects to persist, or a barrier (`passed`) that completes once all earlier
+    writes are durable."""
 
     effects: Effects
     passed: asyncio.Future[None] | None = None
@@ -103,7 +105,7 @@ class _Write:
 
 @dataclass(slots=True)
 class _Counts:
-    """For the metrics."""
+    """The driver's counters, for the metrics."""
 
     proposals: int = 0
     elections: int = 0
@@ -114,23 +116,23 @@ class _Counts:
     messages_received: int = 0
     snapshots: int = 0
     commit_ms: Sample = field(default_factory=Sample)
-    """From a proposal to its application here."""
+    """The time from proposing an entry to applying it on this server."""
 
 
 @dataclass(slots=True)
 class Observers:
-    """Who is told what. Called on the event loop, after the core has been served."""
+    """Callbacks for the driver's events. They run on the event loop, after the core's effects are handled."""
 
     leadership: list[Callable[[], None]] = field(default_factory=list)
-    """The role, the term or the known leader has changed, or a snapshot was restored."""
+    """Called when the role, the term or the known leader changes, or a snapshot is restored."""
     configuration: list[Callable[[], None]] = field(default_factory=list)
-    """The cluster's configuration has changed."""
+    """Called when the Raft configuration changes."""
     renewal: list[Callable[[str], None]] = field(default_factory=list)
-    """The session with this id was renewed."""
+    """Called with the id of a session that was renewed."""
 
 
 class Driver:
-    """The Raft core of one server, alive."""
+    """The shell that connects one server's Raft core to its storage, state machine, clock and network."""
 
     def __init__(
         self,
@@ -145,12 +147,14 @@ class Driver:
         self.counts = _Counts()
         self.observers = Observers()
         self.signs: dict[str, int] = {}
-        """When somebody whom the leader expects to hear was heard last: nobody else is told."""
+        """When each session with a TTL was last renewed, by id. Only the leader tracks this; it is not
+        replicated."""
         self.places: dict[str, Place] = {}
-        """Where nodes have told the leader that they are, by their names, until the log has it."""
-        self._loop = asyncio.get_running_loop()  # asked for once: it costs a system call before Python 3.12
+        """The coordinate updates that the leader has received but not yet replicated, by node name."""
+        # Cached, because the lookup costs a system call before Python 3.12.
+        self._loop = asyncio.get_running_loop()
         self.failed: asyncio.Future[None] = self._loop.create_future()
-        """Never done but by an exception: what ended this driver."""
+        """Fails with the exception that stopped the driver. It never gets a result."""
         self._storage = storage
         self._clock = clock
         self._send = send
@@ -159,7 +163,7 @@ class Driver:
         self._kicked = False
         self._waiting_proposals: deque[_Proposal] = deque()
         self._proposed: dict[int, tuple[int, int, asyncio.Future[Any]]] = {}
-        """By their indexes: the term, the time, and who waits."""
+        """The pending proposals by log index: the term, the time of the proposal, and the caller's future."""
         self._reads: dict[int, asyncio.Future[int]] = {}
         self._read_number = 0
         self._unapplied_reads: list[tuple[int, int]] = []
@@ -168,24 +172,24 @@ class Driver:
         self._writing = False
         self._writing_since_ns = 0
         self._held: deque[Entry] = deque()
-        """Committed, and to be applied by `_catching_up`."""
+        """Committed entries that the `_catching_up` task has yet to apply."""
         self._catching_up: asyncio.Task[None] | None = None
         self._applied_bytes = 0
-        """Since the last snapshot."""
+        """The size of the commands applied since the last snapshot."""
         self._snapshot_bytes = 0
         self._standing = (core.role, core.term, core.leader, core.vote)
         self._led_until_ns = -NEVER_NS
         self._known_configuration = core.configuration
         self._known_generation = 0
         self._refused: set[str] = set()
-        """Servers of another era that an operator has been told of."""
+        """The servers of another era (see `OtherEra`) that have been logged already."""
         self._writer = self._loop.create_task(self._write())
         self._kick()
 
     # --- Inputs
 
     def receive(self, message: Message) -> None:
-        """A message from another server."""
+        """Pass a Raft message from another server to the core."""
         if self.failed.done():
             return
         self.counts.messages_received += 1
@@ -218,7 +222,8 @@ class Driver:
         return await future
 
     async def read_barrier(self) -> None:
-        """Return once this server's state is as new as any answer given before the call (read index).
+        """Wait until this server's state includes every write acknowledged before the call (Raft's read
+        index).
 
         Raises NotLeader.
         """
@@ -234,9 +239,9 @@ class Driver:
             self._reads.pop(number, None)
 
     def leader_contact_age_ns(self) -> int | None:
-        """How long ago the leader was heard, 0 on the leader itself; None if this server never heard one.
+        """Return the time since the last contact with a leader: 0 on the leader, None if there never was one.
 
-        One that led itself heard itself until then. (hashicorp/raft: raft.go, runLeader.)
+        A former leader counts the end of its leadership as a contact (hashicorp/raft: raft.go, runLeader).
         """
         if self.core.role is Role.LEADER:
             return 0
@@ -245,40 +250,41 @@ class Driver:
         return self._clock.monotonic_ns() - max(self.core.leader_contact_ns, self._led_until_ns)
 
     def has_lease(self) -> bool:
-        """Whether this server's state is good for `default` reads, by the clock alone."""
+        """Return whether the leader lease is valid, so that `default` reads need no round trip."""
         return self.core.lease_is_valid(self._clock.monotonic_ns())
 
     def change_configuration(self, change: ConfigurationChange) -> int:
-        """Propose it, and return its index. Raises ProposalRefused."""
+        """Propose a configuration change, and return its log index. Raises ProposalRefused."""
         index = self.core.propose_configuration(change, self._clock.monotonic_ns())
         self._kick()
         return index
 
     async def commit_configuration(self, change: ConfigurationChange) -> None:
-        """Propose it, and return once it is committed. Raises as `propose` does."""
+        """Propose a configuration change, and wait until it is committed. Raises the same errors as
+        `propose`."""
         future: asyncio.Future[Any] = self._loop.create_future()
         index = self.change_configuration(change)
         self._proposed[index] = (self.core.term, self._clock.monotonic_ns(), future)
         await future
 
     def assert_configuration(self) -> None:
-        """Replicate the one that an operator has forced on this server. Raises ProposalRefused."""
+        """Replicate the configuration that an operator forced with `peers.json`. Raises ProposalRefused."""
         self.core.assert_configuration(self._clock.monotonic_ns())
         self._kick()
 
     def transfer_leadership(self, target: str | None = None) -> None:
-        """To this voter, or whichever is most up to date. Raises ProposalRefused. See
-        Raft.transfer_leadership."""
+        """Start a leadership transfer to `target`, or to the most up-to-date voter. Raises
+        ProposalRefused."""
         self.core.transfer_leadership(target, self._clock.monotonic_ns())
         self._kick()
 
     async def transfer_ended(self) -> None:
-        """Return once another server leads, or this one has given it up."""
+        """Wait until this server has stepped down or has abandoned the leadership transfer."""
         while self.core.role is Role.LEADER and self.core.transfer_target is not None:
             await self._clock.sleep(TRANSFER_POLL_NS)
 
     def bootstrap(self, configuration: Configuration) -> None:
-        """Begin a new cluster. Raises ConfigurationChangeRefused if there is one already."""
+        """Start a new cluster. Raises ConfigurationChangeRefused if this server already has one."""
         self.core.bootstrap(configuration)
         self._kick()
 
@@ -332,7 +338,7 @@ class Driver:
         self._answer_reads()
 
     def _answer_reads(self) -> None:
-        """Of those who wait for what is applied by now."""
+        """Complete the read barriers whose index has been applied."""
         while self._unapplied_reads and self._unapplied_reads[0][0] <= self.machine.last_applied:
             index, number = heapq.heappop(self._unapplied_reads)
             future = self._reads.get(number)
@@ -343,7 +349,7 @@ class Driver:
         while self._waiting_proposals:
             proposal = self._waiting_proposals.popleft()
             if proposal.future.done():
-                continue  # whoever asked has gone, and it has not been proposed
+                continue  # the caller cancelled it before it was proposed
             try:
                 index = self.core.propose(proposal.command, now_ns)
             except ProposalRefused as error:
@@ -357,7 +363,7 @@ class Driver:
             log.info("restoring a snapshot at index %d", effects.snapshot.index)
             if self._catching_up is not None:
                 self._catching_up.cancel()
-                self._held.clear()  # the snapshot has them
+                self._held.clear()  # the snapshot covers these entries
             self._catching_up = self._loop.create_task(self._restore(effects.snapshot))
         if self._catching_up is not None:
             self._held.extend(effects.apply)
@@ -365,7 +371,7 @@ class Driver:
             self._apply_or_hold(effects.apply)
 
     def _apply_or_hold(self, entries: Sequence[Entry]) -> None:
-        """Now, unless it takes long."""
+        """Apply the entries that are quick to apply, and leave the rest to a background task."""
         at_once = size = 0
         if len(entries) <= APPLIED_AT_ONCE:
             for entry in entries:
@@ -384,7 +390,8 @@ class Driver:
         return self.machine.prepare(entry.index, entry.data) if entry.kind == EntryKind.COMMAND else None
 
     async def _restore(self, snapshot: Snapshot) -> None:
-        """Become what the leader has sent, and go on from there. Others have their turn in between."""
+        """Restore the leader's snapshot, then apply the entries after it. Yields to the event loop
+        regularly."""
         try:
             for _ in self.machine.restoring(snapshot.data):
                 await asyncio.sleep(0)
@@ -397,7 +404,7 @@ class Driver:
         await self._catch_up()
 
     async def _catch_up(self) -> None:
-        """Apply what is held. Others have their turn in between."""
+        """Apply the backlog of committed entries. Yields to the event loop regularly."""
         entries = size = 0
         try:
             while self._held:
@@ -478,12 +485,12 @@ class Driver:
             self.counts.leader_changes += core.leader is not None
 
     def _disappoint(self) -> None:
-        """This term of leadership is over: whoever waits for a commit will not learn of it here."""
+        """Fail all pending proposals with LeadershipLost, because this server's leadership has ended."""
         for _, _, future in self._proposed.values():
             if not future.done():
                 future.set_exception(LeadershipLost())
         self._proposed.clear()
-        # Those who wait for a change go and find out who leads.
+        # Wake the blocking queries, so that they move to the new leader.
         self.machine.store.wake_all()
 
     def _fail_read(self, number: int) -> None:
@@ -494,7 +501,9 @@ class Driver:
     def _set_timer(self) -> None:
         deadline_ns = self.core.deadline_ns
         if deadline_ns >= self._timer_ns:
-            return  # what is set comes too early, and looks again then: nearly every message puts it off
+            # Nearly every message postpones the deadline. Keep the earlier timer: it is set again when it
+            # fires.
+            return
         if self._timer is not None:
             self._timer.cancel()
         self._timer_ns = deadline_ns
@@ -512,7 +521,7 @@ class Driver:
         self._writer_woken.set()
 
     async def _write(self) -> None:
-        """The writer: everything in order, and everything that has gathered in one sync."""
+        """Persist the queued writes in order, with one sync per batch. Runs until the driver stops."""
         try:
             while True:
                 await self._writer_woken.wait()
@@ -532,7 +541,8 @@ class Driver:
             self.fail(error)
 
     def _take_batch(self) -> list[_Write]:
-        """All that waits, up to the first received snapshot, which replaces the log and so stands alone."""
+        """Dequeue the next batch of writes. A received snapshot replaces the log, so it is a batch of its
+        own."""
         batch = [self._writes.popleft()]
         while self._writes and batch[0].effects.snapshot is None and self._writes[0].effects.snapshot is None:
             batch.append(self._writes.popleft())
@@ -555,10 +565,11 @@ class Driver:
             self._send(message)
         self.counts.messages_sent += len(effects.send_after_sync)
 
-    # --- Snapshots of our own
+    # --- Taking snapshots
 
     async def keep_snapshots(self, interval_ns: int, threshold: int) -> None:
-        """Take one whenever so many entries have been applied since the last, or fewer large ones."""
+        """Check every `interval_ns`, and take a snapshot after `threshold` new entries or fewer large
+        ones."""
         while True:
             await self._clock.sleep(interval_ns)
             entries = self.machine.last_applied - self.core.snapshot_index()
@@ -570,23 +581,23 @@ class Driver:
                 await self.take_snapshot()
 
     async def take_snapshot(self) -> None:
-        """Store the present state and drop the log that it covers. The driver goes on meanwhile."""
+        """Write a snapshot of the current state and compact the log. The driver keeps running meanwhile."""
         index = self.machine.last_applied
-        # A snapshot of the leader that came in just now is the core's, and only next turn the machine's.
+        # The core may hold a snapshot from the leader that the state machine has not restored yet.
         if index <= self.core.snapshot_index():
             return
         term = self.core.term_at(index)
         configuration = self.core.configuration_at(index)
         view = self.machine.view()
         self._applied_bytes = 0
-        # What is applied may not have reached the log on disk yet, which the snapshot must not overtake.
+        # Applied entries may not be on this disk yet, and the snapshot must not get ahead of the log.
         passed: asyncio.Future[None] = self._loop.create_future()
         self._hand_to_writer(_Write(Effects(0), passed))
         await passed
         pieces = []
         for piece in view.pieces():
             pieces.append(piece)
-            await asyncio.sleep(0)  # others have their turn
+            await asyncio.sleep(0)  # yield to the event loop
         snapshot = Snapshot(index, term, configuration, b"".join(pieces))
         try:
             await self._storage.install(snapshot)
@@ -598,20 +609,19 @@ class Driver:
         self.counts.snapshots += 1
         log.info("snapshot at index %d, %d bytes", index, len(snapshot.data))
 
-    # --- The end
+    # --- Stopping
 
     def fail(self, error: Exception) -> None:
-        """Stop for good. What waits stays unanswered: the agent is about to end.
+        """Stop the driver permanently. Pending calls never complete, because the agent is about to exit.
 
-        Whatever was not foreseen comes here too: a core that was left in the middle of something, or a writer
-        that is gone without a word, is worse than no server.
+        Unexpected errors end here too: a half-updated core or a dead writer is worse than a stopped server.
         """
         if not self.failed.done():
             log.error("stopped: %s", error)
             self.failed.set_exception(error)
 
     def close(self) -> None:
-        """Stop without a word, as a crash would."""
+        """Stop the driver without notifying the other servers, as a crash would."""
         self._writer.cancel()
         if self._catching_up is not None:
             self._catching_up.cancel()

@@ -1,7 +1,7 @@
-"""Streams cut into frames: a length (u32, big-endian), then so many bytes.
+"""Length-prefixed framing for connections: a big-endian u32, then that many bytes.
 
-The first byte of a connection says what it carries, as on Consul's server port (agent/pool/conn.go, RPCType).
-Whoever sends anything else loses the connection, and nothing but the connection.
+The first byte of a connection selects its protocol, as on Consul's server port (agent/pool/conn.go, RPCType).
+Invalid input closes the connection and has no other effect.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ RPC: Final = 0
 RAFT: Final = 1
 
 FRAME_BYTES_MAX = 64 * 1024 * 1024
-"""A longer frame is not believed."""
+"""The largest frame. A longer one closes the connection."""
 
 GARBLED = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
-"""What decoding raises, whatever the bytes are."""
+"""The exceptions that decoding arbitrary bytes can raise."""
 
 _LENGTH = struct.Struct(">I")
 
@@ -29,10 +29,10 @@ log = logging.getLogger("agent.rpc")
 
 
 class Frames(asyncio.Protocol):
-    """One end of a connection. `received` is called per frame, `lost` once; both on the event loop."""
+    """One end of a framed connection. It calls `received` for each frame, and `lost` once at the end."""
 
     def __init__(self, kind: int | None = None) -> None:
-        """`kind` is what we open the connection for; None if the peer opens it and says."""
+        """Pass the protocol byte as `kind` for an outgoing connection, and None for an incoming one."""
         self.kind = kind
         self.peer = "?"
         self.received: Callable[[bytes], None] = _discard
@@ -40,20 +40,20 @@ class Frames(asyncio.Protocol):
         self.writable: Callable[[], None] = _do_nothing
         """Called when the peer has read enough for more to be sent."""
         self.is_writable = True
-        """Whether what is sent goes out soon: the peer reads, or there is not much yet."""
+        """False while the transport's write buffer is full."""
         self._transport: asyncio.Transport | None = None
         self._buffer = bytearray()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's are none by inheritance
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transports do not subclass it
         peer = transport.get_extra_info("peername")
-        if peer:  # nothing if it has gone again already
+        if peer:  # None if the peer has already disconnected
             self.peer = f"{peer[0]}:{peer[1]}"
         if self.kind is not None:
             self._transport.write(bytes((self.kind,)))
 
     def opened(self, kind: int) -> None:
-        """The peer said what the connection is for: set `received` and `lost`, or `reject`."""
+        """Handle the peer's protocol byte. Subclasses set `received` and `lost`, or call `reject`."""
 
     def data_received(self, data: bytes) -> None:
         buffer = self._buffer
@@ -66,7 +66,7 @@ class Frames(asyncio.Protocol):
                 buffer += data[taken:]
 
     def _take_frames(self, data: bytes | bytearray) -> int:
-        """Take in what is whole; returns how many bytes that was."""
+        """Deliver the complete frames in `data`, and return the number of bytes consumed."""
         start, size = 0, len(data)
         if self.kind is None:
             self.kind = data[0]
@@ -85,7 +85,7 @@ class Frames(asyncio.Protocol):
         return start
 
     def send(self, payload: bytes) -> None:
-        """Into nothing if the connection is lost."""
+        """Send one frame, or drop it if the connection is closed."""
         if self._transport is not None:
             self._transport.write(_LENGTH.pack(len(payload)) + payload)
 
@@ -102,7 +102,7 @@ class Frames(asyncio.Protocol):
 
     @property
     def unfinished_bytes(self) -> int:
-        """What has come of a frame that is not whole yet."""
+        """The number of bytes buffered for an incomplete frame."""
         return len(self._buffer)
 
     @property
@@ -110,7 +110,7 @@ class Frames(asyncio.Protocol):
         return 0 if self._transport is None else self._transport.get_write_buffer_size()
 
     def reject(self, why: str) -> None:
-        """The peer does not speak our language."""
+        """Log a protocol violation by the peer, and abort the connection."""
         log.warning("closed the connection with %s: %s", self.peer, why)
         self.abort()
 
@@ -126,8 +126,8 @@ class Frames(asyncio.Protocol):
 
 
 def _discard(frame: bytes) -> None:
-    """Until somebody listens."""
+    """Drop a frame. This is the default for `Frames.received`."""
 
 
 def _do_nothing() -> None:
-    """Until somebody cares."""
+    """Do nothing. This is the default for the other callbacks of `Frames`."""

@@ -1,16 +1,16 @@
-"""Who may do what, where access control is on: one agent's part in it.
+"""ACL enforcement on one agent: resolves tokens, authorizes requests and filters results.
 
-A server of the primary datacenter has the tokens, and looks into them each time. Every other agent asks one,
-and believes the answer for a while; if nobody answers, it believes the last one, or its down policy.
+A server of the primary datacenter resolves each token from its own state. Every other agent asks such a
+server and caches the response for `acl.token_ttl`. If no server responds, `acl.down_policy` decides.
 
 Rules (Consul: agent/consul/acl.go)
 -----------------------------------
-1. Who answers a request decides it: a token is passed on with the request, and nowhere is it written down.
-2. A query is decided anew each time that it looks, so that a token that is gone ends what waits with it.
-3. A token that nobody knows is refused, and not taken for none.
-4. A request that no table has (`permissions`) needs the permission to manage access.
+1. The server that handles a request authorizes it. The token travels with the request and is never logged.
+2. A blocking query is authorized again each time it is evaluated, so deleting its token ends it.
+3. An unknown token is refused. It is not treated as the anonymous token.
+4. A request that the tables in `permissions` do not list requires `acl:write`.
 
-Deviation: a secondary datacenter asks the primary for each token, and has none of its own.
+Deviation: a secondary datacenter asks the primary for each token, and stores none of its own.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ AUTHORITIES_MAX = 1024
 REAP_NS = 1_000_000_000
 REAPED_AT_ONCE = 4096
 KNOWN_MAX = 10 * 1024
-"""Tokens whose policies an agent remembers that has to ask for them (Consul: Identities of its cache)."""
+"""The capacity of an agent's token cache (Consul: Identities of its cache)."""
 
 NOT_FOUND = "ACL not found"
 NOT_BOOTSTRAPPED = "ACL system must be bootstrapped before making any requests that require authorization"
@@ -65,7 +65,7 @@ NOBODY = Authority((), False, "")
 FOR_PRIMARY = frozenset((*QUERIES, *ORDERS))
 
 ROOTS = ("allow", "deny", "manage")
-"""No token is called so: they once were policies."""
+"""The names of Consul's legacy root policies, which are not valid as token secrets."""
 
 log = logging.getLogger("agent.acl")
 
@@ -78,7 +78,7 @@ class _Known(NamedTuple):
 
 
 class Guard:
-    """Of one agent."""
+    """The ACL resolver and enforcer of one agent."""
 
     def __init__(
         self,
@@ -88,7 +88,7 @@ class Guard:
         request: Callable[[Request[Any], Options], Awaitable[Reply[Any]]],
         open_to_all: Collection[type],
     ) -> None:
-        """`open_to_all`: and what servers ask of each other, who know each other by their certificates."""
+        """Pass as `open_to_all` the requests between servers: certificates authenticate them, not tokens."""
         self._acl = config.acl
         self._config = config
         self._ports = ports
@@ -97,20 +97,20 @@ class Guard:
         self._open_to_all = permissions.OPEN.union(open_to_all)
         self._store: Store | None = None
         self._known: dict[str, _Known] = {}
-        """By their secrets, the last one asked for at the end."""
+        """The token cache, by secret. The most recently fetched token is last."""
         self._recovery = (
             Rule("agent", config.node_name, False, Access.WRITE),
             Rule("node", "", True, Access.READ),
         )
 
     def serve(self, store: Store) -> None:
-        """This is a server with this state, which has the tokens if this is the primary datacenter."""
+        """Resolve tokens from this server's `store`, if this is the primary datacenter."""
         if self._config.primary_datacenter in ("", self._config.datacenter):
             self._store = store
 
     async def keep_tokens(self, leader: Leader) -> None:
-        """The leader's duty: there is what has to be there, and what has expired goes."""
-        if self._store is None:  # the primary datacenter has them
+        """Create the built-in policy and tokens, then keep reaping expired tokens. This is a leader duty."""
+        if self._store is None:  # only the primary datacenter stores tokens
             return
         now_ns = self._ports.clock.wall_ns()
         management = self._store[POLICIES].get(MANAGEMENT_ID)
@@ -118,14 +118,14 @@ class Guard:
             about = "Builtin Policy that grants unlimited access"
             policy = Policy(MANAGEMENT_ID, "global-management", about, MANAGEMENT_RULES)
             await leader.apply(PutPolicy(policy, is_new=True))
-        elif management.rules != MANAGEMENT_RULES:  # of another version
+        elif management.rules != MANAGEMENT_RULES:  # written by another version
             changed = msgspec.structs.replace(management, rules=MANAGEMENT_RULES)
             await leader.apply(PutPolicy(changed))
         first = self._acl.tokens.initial_management
         if first and token_of(self._store, first) is None:
             accessor = str(UUID(int=self._ports.random.getrandbits(128), version=4))
             token = Token(accessor, first, "Initial Management Token", created_ns=now_ns)
-            # If there was another first one: this is one more.
+            # If the ACL system is already bootstrapped, add this as another management token.
             if isinstance(await leader.apply(PutFirstToken(token)), str):
                 await leader.apply(PutToken(token, (Link(MANAGEMENT_ID),), is_new=True))
         if token_of(self._store, ANONYMOUS_SECRET) is None:
@@ -139,14 +139,14 @@ class Guard:
                 log.info("%d tokens have expired, and go", len(expired))
                 await leader.apply(RemoveTokens(tuple(expired[:REAPED_AT_ONCE])))
 
-    # --- Whose a token is
+    # --- Resolving tokens
 
     async def authority(self, secret: str) -> Authority:
-        """What the token allows. Raises RequestFailed if nobody knows it."""
+        """Return the permissions of a token. Raises RequestFailed if the token is unknown."""
         return (await self._resolver(secret))()
 
     async def _resolver(self, secret: str) -> Callable[[], Authority]:
-        """`authority`, for as often as it is needed. Both raise RequestFailed."""
+        """Return a function that returns the token's current permissions. Both can raise RequestFailed."""
         secret = secret or ANONYMOUS_SECRET
         if secret in ROOTS:
             raise RequestFailed("Cannot resolve root ACL")
@@ -168,14 +168,17 @@ class Guard:
         return self._authority_of(identity)
 
     def _authority_of(self, identity: Identity | None) -> Authority:
-        """None: nobody could be asked."""
+        """Return the permissions of `identity`, or those of the down policy if it is None."""
         if identity is None:
             allows = {"allow": True, "deny": False}.get(self._acl.down_policy, self._acl.default_allows)
             return Authority((), allows, "primary-dc-down")
         return _authority(identity.rules, self._acl.default_allows, identity.accessor)
 
     async def _ask(self, secret: str) -> Identity | None:
-        """None if nobody knows and nobody could be asked. Raises RequestFailed if there is no such token."""
+        """Resolve a token from the cache or from a server. Returns None if the down policy must decide.
+
+        Raises RequestFailed if the token does not exist or has expired.
+        """
         known, now_ns = self._known.get(secret), self._ports.clock.monotonic_ns()
         if known is not None and now_ns - known.since_ns < self._acl.token_ttl_ns:
             return self._unless_expired(known.identity)
@@ -209,12 +212,12 @@ class Guard:
             raise RequestFailed(NOT_FOUND, Code.DENIED)
         return identity
 
-    # --- What a server answers
+    # --- Authorizing requests on a server
 
     def routed(self, request: Request[Any], options: Options) -> Options:
-        """A secondary datacenter passes requests about tokens, policies and roles to the primary.
+        """Return `options`, redirected to the primary datacenter for requests on tokens, policies and roles.
 
-        Raises RequestFailed.
+        Raises RequestFailed if a secondary datacenter cannot forward the request.
         """
         primary, own = self._config.primary_datacenter, self._config.datacenter
         if primary in ("", own) or options.datacenter not in ("", own) or type(request) not in FOR_PRIMARY:
@@ -229,7 +232,10 @@ class Guard:
         return Case(authority, store, self._ports.clock.wall_ns(), self._acl.enable_key_list_policy)
 
     async def permit(self, request: Request[Any], options: Options, store: Store) -> Case | None:
-        """Who asks. Raises RequestFailed if he may not."""
+        """Authorize a request and return its ACL context, or None if it needs no token.
+
+        Raises RequestFailed if permission is denied.
+        """
         if type(request) in self._open_to_all:
             return None
         case = self._case(await self.authority(options.token), store)
@@ -237,7 +243,7 @@ class Guard:
         return case
 
     async def seen(self, query: Query[Result], options: Options, store: Store) -> Seen:
-        """The query, as far as its answer may be seen. Raises RequestFailed."""
+        """Wrap a query so that its result is filtered by the caller's permissions. Raises RequestFailed."""
         if isinstance(query, ResolveToken) and query.datacenter != self._config.datacenter:
             abroad = ResolveToken(query.secret, query.datacenter, global_only=True)
             return Seen(abroad, lambda: self._case(NOBODY, store))
@@ -253,7 +259,7 @@ class Guard:
         store: Store,
         propose: Callable[[Command[Result]], Awaitable[Result]],
     ) -> Reply[Any]:
-        """Change the state, if whoever asks may. Raises RequestFailed, and what `propose` raises."""
+        """Authorize a command, then propose it. Raises RequestFailed and the errors of `propose`."""
         case = await self.permit(command, options, store)
         if not isinstance(command, txn.Transaction) or case is None:
             return Reply(await propose(command))
@@ -265,22 +271,25 @@ class Guard:
 
 
 class Seen:
-    """A query that shows no more than its sender may see."""
+    """A query whose result is filtered by the caller's ACL permissions."""
 
     def __init__(self, query: Query[Any], case: Callable[[], Case]) -> None:
         self._query = query
         self._case = case
         self.filtered = False
-        """Whether something is missing in the last answer."""
+        """Whether ACLs removed anything from the last result."""
 
     @property
     def authority(self) -> Authority:
-        """The sender's, as far as it is known here: the same one, as long as nothing changes it. Raises
-        RequestFailed."""
+        """The caller's permissions as this server knows them. The object is the same until they change.
+
+        Raises RequestFailed.
+        """
         return self._case().authority
 
     def answer(self, store: Store) -> tuple[int, Any]:
-        """Raises RequestFailed."""
+        """Authorize and evaluate the query, and return the index and the filtered result. Raises
+        RequestFailed."""
         case = self._case()
         _permit(self._query, case)
         if isinstance(self._query, txn.Read):
@@ -304,7 +313,7 @@ def _permit(request: Request[Any], case: Case) -> None:
 
 
 def _token_for(query: Query[Any], store: Store) -> str:
-    """That of a prepared query counts instead of its user's."""
+    """Return the token stored with a prepared query, which overrides the caller's, or "" if there is none."""
     if not isinstance(query, FindHere):
         return ""
     try:

@@ -1,4 +1,4 @@
-"""Joining a gossip pool by the addresses that an agent is told."""
+"""Joins a gossip pool through the configured addresses (`start_join` and `retry_join`)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from splitbrain.impl.ports import Address, Clock
 from splitbrain.impl.server.pool import Pool
 
 FIRST_RETRY_NS = 200_000_000
-"""Joining is retried at intervals that double from this."""
+"""The first delay between join attempts. It doubles after each attempt."""
 
 
 async def join_configured(
@@ -25,20 +25,19 @@ async def join_configured(
     interval_ns: int,
     tries_max: int = 0,
 ) -> None:
-    """Try all addresses, and the `retried` ones until each has answered or is known as a member's.
+    """Try all addresses once, and retry each of `retried` until it responds or belongs to a known member.
 
-    (Consul is content with one that answers. Where agents start while the network is cut, that leaves
-    islands which nobody joins any more: neither side knows a member of the other to reconnect to.)
+    Consul stops after one success. If agents start during a partition, that leaves separate pools that never
+    merge, because neither knows a member of the other to reconnect to.
 
-    `port`: of an address that has none. Raises OSError if `tries_max`, which is not 0, were not enough to
-    reach anybody.
+    `port` is the default port. Raises OSError if `tries_max` attempts reach no agent; 0 means no limit.
     """
     log = logging.getLogger(f"agent.serf.{pool.name}")
     pause_ns, joined, tries = FIRST_RETRY_NS, 0, 0
     again = {parse_address(text, port) for text in retried}
     left = list(dict.fromkeys(parse_address(text, port) for text in (*once, *retried)))
     while left:
-        # Names again each time: they may stand for others by now.
+        # Resolve the names on every attempt: their addresses may change.
         found, errors = await look_up(left)
         errors |= zip(found, await pool.join(list(found)), strict=True)
         failed = {address: error for address, error in errors.items() if error}
@@ -64,7 +63,8 @@ async def join_configured(
 
 
 async def look_up(addresses: Iterable[Address]) -> tuple[dict[Address, Address], dict[Address, str]]:
-    """The IP addresses, each with the address that it was found by; and why names stand for none."""
+    """Resolve host names. Returns the original address for each IP address, and the error for each
+    failure."""
     found: dict[Address, Address] = {}
     errors: dict[Address, str] = {}
     for host, port in addresses:

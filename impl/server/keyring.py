@@ -1,13 +1,13 @@
-"""The keys of one gossip pool: kept on disk, exchanged while the agent runs, and used for all that it sends.
+"""The encryption keyring of one gossip pool: persisted on disk, and rotated while the agent runs.
 
 Rules
 -----
-1. Without a key nothing is encrypted, and nothing that is can be read.
-2. The file has all keys, the one that encrypts first, as Consul's has. Once there is a file, it counts, and
-   not the key of the configuration: that may have been exchanged since.
-3. What an agent says that it has done with a key is on its disk. A power cut leaves the keyring from before
-   a change, or the one after it.
-4. A key is nobody's business but the pool's: no log has one.
+1. Without a key, nothing is encrypted and encrypted messages cannot be read.
+2. The file lists all keys with the primary key first, as Consul's does. An existing file overrides the
+   configured key, which may have been rotated out since.
+3. A keyring change is on disk before the agent acknowledges it. A power cut leaves either the old keyring or
+   the new one.
+4. Keys are never logged.
 
 Source: Consul, agent/keyring.go; serf internal_query.go.
 """
@@ -35,7 +35,7 @@ _NO_KEYS = "Keyring is empty (encryption not enabled)"
 
 
 class PoolKeys:
-    """Of the pool of that name ("lan" or "wan")."""
+    """The keyring of the "lan" or "wan" pool, which encrypts and decrypts that pool's traffic."""
 
     def __init__(self, config: AgentConfig, ports: Ports, pool: str) -> None:
         self._config = config
@@ -47,14 +47,14 @@ class PoolKeys:
 
     @property
     def keyring(self) -> Keyring:
-        """The present one. There must be one."""
+        """The current keyring. Encryption must be enabled."""
         assert self._keyring is not None
         return self._keyring
 
     async def load(self) -> bool:
-        """Find the keys, or begin with the configured one. Returns whether there are any.
+        """Load the keyring file, or create it from the configured key. Returns whether encryption is enabled.
 
-        Raises BrokenConfig if the file makes no sense.
+        Raises BrokenConfig if the file is invalid.
         """
         given = b64decode(self._config.encrypt)
         kept = [] if self._config.disable_keyring_file else self._read()
@@ -94,7 +94,7 @@ class PoolKeys:
             encoded = [b64encode(key).decode() for key in keyring.keys]
             await self._ports.disk.replace(self._file, msgspec.json.format(msgspec.json.encode(encoded)))
 
-    # --- What is sent and received
+    # --- Encrypting traffic
 
     def encrypt(self, packet: bytes) -> bytes:
         if self._keyring is None or not self._config.encrypt_verify_outgoing:
@@ -102,7 +102,7 @@ class PoolKeys:
         return self._keyring.encrypt(packet)
 
     def decrypt(self, packet: bytes) -> bytes:
-        """Raises Malformed."""
+        """Decrypt a packet. Raises Malformed if that fails and `encrypt_verify_incoming` is on."""
         if self._keyring is None:
             return packet
         try:
@@ -122,10 +122,10 @@ class PoolKeys:
             return StreamReader()
         return EncryptedStreamReader(lambda: self.keyring, demanded=self._config.encrypt_verify_incoming)
 
-    # --- What others ask
+    # --- Keyring queries from other members
 
     async def answer(self, question: str, payload: bytes) -> KeyReport:
-        """Tell of the keys, or change them, as one of `keys.CHANGES` says."""
+        """Handle a Serf keyring query: list the keys, or apply one of `keys.CHANGES`."""
         async with self._changing:
             if self._keyring is None:
                 return KeyReport(False, _NO_KEYS if question == keys.LIST else _NO_KEYRING)

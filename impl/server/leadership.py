@@ -1,9 +1,9 @@
-"""What a server does for as long as it leads.
+"""Runs the leader's duties: background tasks that run only while this server is the leader.
 
-Duties begin once leadership is won and an entry of its term is committed: before that the leader does not
-know what earlier ones have done. They are cancelled when it is lost, in the middle of whatever they do. So
-they are when a snapshot is restored, and then begin anew: what they remember is of another state.
-(Consul: agent/consul/leader.go, leaderLoop, reassertLeadership.)
+Duties start once an entry of the new term is committed, because until then the leader's state may miss
+earlier leaders' writes. They are cancelled, at any `await`, when leadership is lost. A snapshot restore
+cancels and restarts them, because what they hold in memory describes the old state. (Consul:
+agent/consul/leader.go, leaderLoop, reassertLeadership.)
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from splitbrain.impl.server.driver import Driver, LeadershipLost
 from splitbrain.impl.state import Command, Store, encode_command
 
 RETRY_NS = 200_000_000
-"""After a duty could not have something replicated, and this server leads on all the same."""
+"""The delay before a duty restarts after a failed proposal, if this server is still the leader."""
 
 Result = TypeVar("Result")
 
@@ -30,7 +30,7 @@ log = logging.getLogger("agent.leader")
 
 
 class Leadership:
-    """The duties of one server, while it leads."""
+    """The supervisor of one server's leader duties."""
 
     def __init__(
         self,
@@ -51,7 +51,7 @@ class Leadership:
     def close(self) -> None:
         self._task.cancel()
 
-    # What a duty may do
+    # --- The interface for duties
 
     @property
     def store(self) -> Store:
@@ -70,7 +70,7 @@ class Leadership:
         return self._driver.places
 
     def members_changed(self) -> None:
-        """Gossip tells of a change."""
+        """Wake the duty that waits for a change in the gossip pool."""
         self._members_changed.set()
 
     async def members_change(self, timeout_ns: int) -> None:
@@ -82,11 +82,11 @@ class Leadership:
             self._members_changed.clear()
 
     async def apply(self, command: Command[Result]) -> Result:
-        """Change the state. Raises ProposalRefused or LeadershipLost."""
+        """Replicate a command and return its result. Raises ProposalRefused or LeadershipLost."""
         result: Result = await self._driver.propose(encode_command(command))
         return result
 
-    # Winning and losing
+    # --- Gaining and losing leadership
 
     async def _follow(self) -> None:
         while True:
@@ -103,7 +103,8 @@ class Leadership:
                     task.cancel()
 
     async def _until(self, leads: bool) -> None:
-        """Return when this server leads; or when its term of leadership is over, or its state another one."""
+        """Wait until this server is the leader or, if not `leads`, until its term ends or a snapshot is
+        restored."""
         core, store = self._driver.core, self.store
         began = core.term, store.generation
         while (core.role is Role.LEADER and (leads or (core.term, store.generation) == began)) is not leads:
@@ -114,10 +115,10 @@ class Leadership:
         while True:
             try:
                 await duty(self)
-                return  # there is nothing to do, or no more
+                return  # the duty is finished
             except (ProposalRefused, LeadershipLost) as error:
                 log.debug("%s: %s", duty, error)
                 await self.clock.sleep(RETRY_NS)
             except Exception as error:
-                self._driver.fail(error)  # a duty that nobody does any more is worse than no server
+                self._driver.fail(error)  # a leader with a dead duty is worse than a stopped server
                 return

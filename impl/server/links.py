@@ -1,8 +1,7 @@
-"""Raft messages to the other servers: one stream to each, opened when there is something to say.
+"""Sends Raft messages to the other servers, over one connection per peer that is opened on demand.
 
-Raft's messages may be lost, so nothing here is kept for long: what does not fit into a bounded buffer, or
-comes while there is no connection, is dropped. A connection attempt is bounded in time and there is only one
-per peer, so that dead and cut off peers cost next to nothing.
+Raft tolerates message loss, so a message is dropped if the bounded buffer is full or the peer is unreachable.
+There is at most one connection attempt per peer, with a timeout, so dead and partitioned peers cost little.
 """
 
 from __future__ import annotations
@@ -19,19 +18,19 @@ MILLISECOND_NS = 1_000_000
 
 CONNECT_TIMEOUT_NS = 1000 * MILLISECOND_NS
 RETRY_NS = 100 * MILLISECOND_NS
-"""Between two attempts to connect, also to a peer that accepts each and closes it at once."""
+"""The delay between connection attempts, even if the peer accepts each and closes it at once."""
 
 UNSENT_BYTES_MAX = 8 * 1024 * 1024
-"""A peer that does not read loses what exceeds this."""
+"""The size of a peer's send buffer. Messages are dropped while it is full."""
 
 WAITING_MAX = 64
-"""Messages kept while a connection is being opened."""
+"""How many messages are queued while a connection is being opened."""
 
 log = logging.getLogger("agent.raft")
 
 
 class Links:
-    """The ways to the other servers."""
+    """The outgoing Raft connections to all other servers."""
 
     def __init__(self, ports: Ports, address_of: Callable[[ServerId], Address | None]) -> None:
         self._ports = ports
@@ -39,7 +38,7 @@ class Links:
         self._links: dict[ServerId, _Link] = {}
 
     def send(self, message: Message) -> None:
-        """Best effort."""
+        """Send a message to its target, without any guarantee of delivery."""
         link = self._links.get(message.target)
         address = self._address_of(message.target)
         if address is None:
@@ -57,7 +56,7 @@ class Links:
 
 
 class _Link:
-    """One peer."""
+    """The outgoing Raft connection to one peer."""
 
     def __init__(self, ports: Ports, address: Address) -> None:
         self.address = address

@@ -1,14 +1,14 @@
-"""What an agent knows of its own node: its services, and how they are. The catalog is told, until it agrees.
+"""The agent's local state: its node's services and checks, and their anti-entropy sync to the catalog.
 
 Rules (Consul: agent/local/state.go, agent/ae/ae.go)
 ----------------------------------------------------
-1. The agent is right about its node. What the catalog has besides goes, and what it lacks comes, whichever
-   of them has lost it: at each change, and now and then.
-2. What was registered is on disk before that is said, and there again after a restart. How the checks are is
-   not: each begins as it was ordered to.
-3. New words for the same status are told only now and then.
-4. What the configuration defines is as it says at each start and reload, and goes with it.
-5. The catalog is told of the node in the agent's name, and of what was registered in its registrar's.
+1. The agent is authoritative for its node. A sync removes extra entries from the catalog and adds missing
+   ones. It runs after each change, and periodically.
+2. A registration is on disk before it is acknowledged, and survives a restart. Check statuses do not: each
+   check restarts with its initial status.
+3. A change of a check's output alone waits for the next sync; it does not trigger one.
+4. Services and checks from the configuration are reset to it at each start and reload, and removed with it.
+5. The node is synced with the agent's token, and each service or check with the token that registered it.
 """
 
 from __future__ import annotations
@@ -40,14 +40,14 @@ FORMAT_VERSION = 1
 
 SECOND_NS = 1_000_000_000
 INTERVAL_NS = 60 * SECOND_NS
-"""Between two looks at the catalog, in a small cluster."""
+"""The interval between periodic syncs in a small cluster."""
 SMALL = 128
-"""Members. In a larger cluster everybody looks less often."""
+"""The number of members above which the sync interval grows."""
 RETRY_NS = 3 * SECOND_NS
 LIMITED_TRIES = 10
 SETTLING_SECONDS = 1.0
 LOOK_NS = SECOND_NS
-"""How often what has been critical for long is looked for."""
+"""How often to look for services that have been critical for too long."""
 
 
 log = logging.getLogger("agent.local")
@@ -56,12 +56,12 @@ Result = TypeVar("Result")
 
 
 class _Kept(msgspec.Struct, frozen=True):
-    """What is on disk."""
+    """The registrations that the agent persists."""
 
     services: tuple[Service, ...] = ()
     probes: tuple[Probe, ...] = ()
     tokens: dict[str, str] = {}
-    """With which they were registered, by `definition_key`."""
+    """The token of each registration, by `definition_key`."""
 
 
 class Local:
@@ -75,7 +75,7 @@ class Local:
         members: Callable[[], Sequence[Member]],
         tokens: AgentTokens,
     ) -> None:
-        """With what was registered before. `request` raises RequestFailed.
+        """Restore the persisted registrations. `request` sends an RPC and can raise RequestFailed.
 
         Raises OSError, and StateError if the file is damaged.
         """
@@ -84,32 +84,32 @@ class Local:
         self._probes: dict[str, Probe] = {}
         self._critical_since_ns: dict[str, int] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
-        """What asks or waits, for each check."""
+        """The task that runs each check or waits for its TTL, by check id."""
         self._config = config
         self._ports = ports
         self._ask = request
         self._members = members
         self._tokens = tokens
         self._registrars: dict[str, str] = {}
-        """The tokens of whoever registered something, by `definition_key`."""
+        """The token of each registration, by `definition_key`."""
         self._changed = asyncio.Event()
         self.next_change = asyncio.Event()
-        """Set, and replaced, by each change: whoever waits takes it before he looks."""
+        """An event that each change sets and replaces. A waiter must take it before it reads the state."""
         self._changes = 0
-        """How many there have been here."""
+        """The number of local changes so far."""
         self._told_of = 0
-        """Of so many the catalog has been told, or an attempt has failed."""
+        """The number of changes that the last sync attempt covered, whether or not it succeeded."""
         self._told = asyncio.Event()
-        """Set, and replaced, after each attempt."""
+        """An event that each sync attempt sets and replaces."""
         self._writing = asyncio.Lock()
         self._restore()
 
-    # --- What clients say
+    # --- Registration
 
     async def register(
         self, service: Service, probes: Iterable[Probe], token: str = "", *, alone: bool = False
     ) -> None:
-        """With these checks; others that it has stay, unless these are to be alone. Raises OSError."""
+        """Register a service and its checks. With `alone`, remove its other checks. Raises OSError."""
         wanted = {probe.id: probe for probe in probes}
         async with self._writing:
             others = self._checks_of(service.id) - wanted.keys() if alone else set()
@@ -128,7 +128,7 @@ class Local:
         self._change()
 
     async def deregister(self, id_: str) -> bool:
-        """Whether there was such a service. Raises OSError."""
+        """Remove a service and its checks, and return whether it existed. Raises OSError."""
         async with self._writing:
             if id_ not in self.services:
                 return False
@@ -142,7 +142,7 @@ class Local:
         return True
 
     async def add_check(self, probe: Probe, token: str = "") -> None:
-        """Raises OSError."""
+        """Register a check and start it. Raises OSError if it cannot be persisted."""
         async with self._writing:
             probes = {**self._probes, probe.id: probe}
             await self._keep(self.services, probes, registrars={definition_key(probe): token})
@@ -150,7 +150,7 @@ class Local:
         self._change()
 
     async def remove_check(self, id_: str) -> bool:
-        """Whether there was such a check. Raises OSError."""
+        """Remove a check, and return whether it existed. Raises OSError."""
         async with self._writing:
             if id_ not in self._probes:
                 return False
@@ -160,8 +160,10 @@ class Local:
         return True
 
     async def redefine(self, config: AgentConfig) -> None:
-        """Go over from what one configuration defines to another one. What was registered stays, and so does
-        how each check is that has not changed. Raises OSError."""
+        """Replace the services and checks of the old configuration with those of `config`. Raises OSError.
+
+        Registrations made through the API stay, and unchanged checks keep their status.
+        """
         async with self._writing:
             wanted = {one.id: one for one in config.services}
             probes = {one.id: one for one in config.checks}
@@ -177,7 +179,8 @@ class Local:
                 self._drop(id_)
             self.services |= wanted
             for probe in probes.values():
-                if self._probes.get(probe.id) != probe:  # one that waits for a sign would have more time
+                # restarting an unchanged TTL check would extend its TTL
+                if self._probes.get(probe.id) != probe:
                     self._take(probe)
             for service in wanted.values():
                 self._label_checks(service)
@@ -187,14 +190,14 @@ class Local:
         return {id_ for id_, probe in self._probes.items() if probe.service_id == service}
 
     def _label_checks(self, service: Service) -> None:
-        """They say whose they are."""
+        """Copy a service's name and tags into its checks."""
         for id_ in self._checks_of(service.id):
             self.checks[id_] = msgspec.structs.replace(
                 self.checks[id_], service_name=service.name, service_tags=service.tags
             )
 
     def hear(self, id_: str, status: str, output: str) -> bool:
-        """A check says how it is. False if there is none of the kind that does."""
+        """Update a TTL check and restart its timer. Returns False if there is no TTL check with this id."""
         probe = self._probes.get(id_)
         if probe is None or not probe.ttl_ns:
             return False
@@ -210,8 +213,10 @@ class Local:
         config: AgentConfig | None = None,
         registrars: Mapping[str, str] | None = None,
     ) -> None:
-        """Write them, without what the configuration defines, and with the tokens of new ones. Unless that
-        succeeds, nothing has happened."""
+        """Persist the registrations and their tokens, except those from the configuration.
+
+        Nothing changes if the write fails.
+        """
         config = config or self._config
         defined = {one.id for one in config.services}, {one.id for one in config.checks}
         kept = _Kept(
@@ -232,8 +237,10 @@ class Local:
         self.next_change = asyncio.Event()
 
     async def settled(self) -> None:
-        """Return when the catalog has been told of all that has changed here: who asks it next finds what he
-        has registered. It is not waited for longer than a second: then it is told later."""
+        """Wait until all local changes are synced, so that the caller finds its registration in the catalog.
+
+        Gives up after a failed sync or after a second. The changes are then synced later.
+        """
         changes = self._changes
         try:
             async with asyncio.timeout(SETTLING_SECONDS):
@@ -247,7 +254,7 @@ class Local:
     def _take(self, probe: Probe) -> None:
         old = self.checks.get(probe.id)
         of = self.services.get(probe.service_id)
-        # Who registers the same again, as many do at each start, is not ill for that.
+        # Many clients register the same check at each start. That must not reset its status.
         same = old is not None and self._probes.get(probe.id) == probe
         if not same:
             self._critical_since_ns.pop(probe.id, None)
@@ -276,12 +283,12 @@ class Local:
             task.cancel()
 
     def _begin(self, probe: Probe) -> None:
-        """Anew, if it was under way."""
+        """Start the task of a check, cancelling any running one."""
         task = self._tasks.pop(probe.id, None)
         if task is not None:
             task.cancel()
         work = {"ttl": self._await_sign, "maintenance": None}.get(probe.type, self._ask_again_and_again)
-        if probe.script and not self._may_run(probe):  # it was allowed when it was registered
+        if probe.script and not self._may_run(probe):  # scripts were enabled when it was registered
             self._note(probe.id, catalog.CRITICAL, "scripts are not allowed any more (enable_script_checks)")
             return
         if work is not None:
@@ -316,12 +323,13 @@ class Local:
             self._change()
 
     async def drop_what_stays_critical(self) -> None:
-        """For good: services whose checks say that they may go."""
+        """Keep deregistering services whose checks stay critical beyond `DeregisterCriticalServiceAfter`."""
         while True:
             await self._ports.clock.sleep(LOOK_NS)
             now_ns = self._ports.clock.monotonic_ns()
             for id_ in list(self._critical_since_ns):
-                since_ns = self._critical_since_ns.get(id_, now_ns)  # it may be well since another one went
+                # It may have recovered while an earlier service was being deregistered.
+                since_ns = self._critical_since_ns.get(id_, now_ns)
                 probe = self._probes.get(id_)
                 if probe is not None and 0 < probe.deregister_after_ns <= now_ns - since_ns:
                     log.warning(
@@ -329,7 +337,7 @@ class Local:
                     )
                     await self.deregister(probe.service_id)
 
-    # --- The catalog
+    # --- Syncing to the catalog
 
     def _restore(self) -> None:
         kept = _Kept()
@@ -339,15 +347,16 @@ class Local:
             except msgspec.MsgspecError as error:
                 raise StateError(f"{FILE} in the data directory is damaged: {error}. Remove it") from error
             self._registrars = dict(kept.tokens)
-            name = self._config.node_name  # it may have another by now
+            name = self._config.node_name  # the node may have been renamed
             self.services |= {one.id: msgspec.structs.replace(one, node=name) for one in kept.services}
         self.services |= {one.id: one for one in self._config.services}
         for probe in {one.id: one for one in (*kept.probes, *self._config.checks)}.values():
-            if probe.service_id in ("", *self.services):  # else it went with the configuration
+            # otherwise its service was removed from the configuration
+            if probe.service_id in ("", *self.services):
                 self._take(probe)
 
     async def keep_in_sync(self) -> None:
-        """As long as the agent runs."""
+        """Sync the local state to the catalog after each change and periodically, until cancelled."""
         refusals = 0
         while True:
             self._changed.clear()
@@ -355,9 +364,7 @@ class Local:
             pause_ns = INTERVAL_NS * (1 + max(0, math.ceil(math.log2(max(1, len(self._members())) / SMALL))))
             try:
                 refusals = 0 if await self._sync() else refusals + 1
-                if (
-                    refusals
-                ):  # perhaps the catalog takes it later: it may still know an earlier node of that name
+                if refusals:  # retry: the catalog may still hold an earlier node of this name
                     pause_ns = min(pause_ns, RETRY_NS << refusals)
             except RequestFailed as error:
                 log.debug("not in sync with the catalog: %s", error)
@@ -374,7 +381,10 @@ class Local:
                 timer.cancel()
 
     async def _request(self, request: Request[Result], token: str | None = None) -> Reply[Result]:
-        """In the agent's own name, unless it is somebody else's. Raises RequestFailed."""
+        """Send a request with `token`, or with the agent's token, and retry if it is rate-limited.
+
+        Raises RequestFailed.
+        """
         options = Options(token=self._tokens.agent if token is None else token)
         tries = 0
         while True:
@@ -382,7 +392,7 @@ class Local:
                 reply: Reply[Result] = await self._ask(request, options)
                 return reply
             except RequestFailed as error:
-                # A sync that started over would spend each new token of the limit on its first read.
+                # Retry here: a restarted sync would spend the refilled rate limit on its first read.
                 tries += 1
                 if not error.is_rate_limited or tries == LIMITED_TRIES:
                     raise
@@ -396,7 +406,10 @@ class Local:
         return self._registrars.get(definition_key(row), "") or self._tokens.default
 
     async def _sync(self) -> bool:
-        """Whether the catalog has taken all. Raises RequestFailed."""
+        """Make the catalog match the local state, and return whether it accepted everything.
+
+        Raises RequestFailed.
+        """
         name = self._config.node_name
         there = (await self._request(catalog.OnNode(name))).result
         node = catalog.own_node(
@@ -408,12 +421,13 @@ class Local:
         checks = {} if there is None else {one.id: one for one in there.checks}
         checks.pop(catalog.MEMBER_CHECK, None)
         if there is None and not (self.services or self.checks or self._config.node_meta):
-            return True  # the leader will see that there is a node
+            return True  # the leader registers the bare node
         for id_ in services:
-            if id_ not in self.services:  # it may have come while others went
+            if id_ not in self.services:  # it may have been registered again during this loop
                 await self._request(catalog.Deregister(name, id_))
         for id_, check in checks.items():
-            if id_ not in self.checks and check.service_id in ("", *self.services):  # else it went with that
+            # A check of a removed service was deregistered with that service.
+            if id_ not in self.checks and check.service_id in ("", *self.services):
                 await self._request(catalog.Deregister(name, "", id_))
         self._take_tags(services)
         changed = catalog.Register(
@@ -430,10 +444,12 @@ class Local:
         return await self._register_each(changed) and self._config.acl.enabled
 
     async def _register_each(self, changed: catalog.Register) -> bool:
-        """Something is wrong with one of them, or each is registered in another name: the others are not to
-        suffer for one. Whether all are taken."""
+        """Register each service and check separately, and return whether the catalog accepted them all.
+
+        Each may need its own token, and one invalid entry must not block the others.
+        """
         parts = [changed] if not changed.services and not changed.checks else []
-        if self._config.acl.enabled and not changed.skip_node_update:  # which is for the agent itself to say
+        if self._config.acl.enabled and not changed.skip_node_update:  # the node needs the agent's token
             parts = [msgspec.structs.replace(changed, services=(), checks=())]
         for service in changed.services:
             own = tuple(check for check in changed.checks if check.service_id == service.id)
@@ -459,7 +475,7 @@ class Local:
         return not failures
 
     def _take_tags(self, services: dict[str, Service]) -> None:
-        """Where others may change them."""
+        """Adopt the catalog's tags for the services that have `enable_tag_override`."""
         for id_, one in self.services.items():
             if one.enable_tag_override and id_ in services and one.tags != services[id_].tags:
                 self.services[id_] = msgspec.structs.replace(one, tags=services[id_].tags)

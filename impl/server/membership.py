@@ -1,11 +1,10 @@
-"""Who is in the Raft cluster: how it begins, who is added and taken out, and how one leaves.
+"""Raft membership: bootstrapping the cluster, adding and removing servers, and leaving.
 
-Whoever is announced by gossip as a server is asked by the leader who it is, at the address that it is to
-have. Nobody is added that cannot be reached, is somebody else, or is of another cluster; both sides say so.
-What is changed then, `reconciling` says; one change at a time, each committed before the next (Raft thesis
-4.1).
+When gossip announces a server, the leader asks it for its identity at the advertised address. The leader does
+not add a server that is unreachable, has another id, or belongs to another cluster; both sides log that
+conflict. `reconciling` chooses the changes. Each change is committed before the next (Raft thesis 4.1).
 
-How the first configuration comes into being is `bootstrap`'s. (Consul: leader.go, reconcile; autopilot.go)
+`bootstrap` decides the initial configuration. (Consul: leader.go, reconcile; autopilot.go)
 """
 
 from __future__ import annotations
@@ -42,11 +41,13 @@ ANSWER_SECONDS = 2.0
 HEARTBEAT_NS = SECOND_NS // 10
 ASK_AGAIN_NS = SECOND_NS // 20
 LOOK_AGAIN_NS = 3 * SECOND_NS
-"""Whom it made no sense to add may be reached later, or have been emptied; and who is silent may be dead."""
+"""The reconcile interval while gossip and Raft disagree. A refused server may become reachable or be wiped,
+and a silent one may turn out dead."""
 SILENT_NS = 2 * SECOND_NS
-"""Who is not alive by gossip is dead if Raft has not heard it, either: a new leader knows few by gossip."""
+"""How long Raft must not have heard from a server for it to count as dead. Gossip alone is not enough,
+because a new leader may know few members yet."""
 REMOVAL_TIMEOUT_NS = 5 * SECOND_NS
-"""How long a server that leaves waits to be taken out of the cluster (Consul: raftRemoveGracePeriod)."""
+"""How long a leaving server waits for its removal from Raft (Consul: raftRemoveGracePeriod)."""
 
 Obstacle = Literal["unreachable", "mistaken", "foreign"]
 
@@ -54,10 +55,10 @@ log = logging.getLogger("agent.server")
 
 
 class Identify(Inquiry[Identity], frozen=True, tag="Membership.Identify"):
-    """Who are you? A leader asks, before it adds a server."""
+    """A request for a server's identity, which the leader sends before it adds the server."""
 
     cluster: str
-    """The leader's own, so that a server of another cluster logs the conflict; "" if there is no news."""
+    """The leader's cluster id, so that a server of another cluster logs the conflict; "" to log nothing."""
 
     async def answer(self, server: Standing) -> Identity:
         identity = server.identity()
@@ -69,7 +70,8 @@ class Identify(Inquiry[Identity], frozen=True, tag="Membership.Identify"):
 
 
 class Membership:
-    """One server's part in it. `members_changed` is to be called after each change in gossip."""
+    """One server's manager of Raft membership. Call `members_changed` after each change in the gossip
+    pool."""
 
     def __init__(
         self,
@@ -88,13 +90,14 @@ class Membership:
         self._members = members
         self._changed = asyncio.Event()
         self._known: set[str] = set()
-        """The servers that gossip shows, by their ids."""
+        """The ids of the servers that gossip lists."""
         self._forgotten: set[str] = set()
-        """Those that it showed once and shows no more: they failed long ago, or the operator has had
-        enough."""
+        """The ids of the servers that gossip has dropped: reaped long after a failure, or pruned by an
+        operator."""
         self._probation = Probation(0, 0)
         self._refused: dict[str, Obstacle] = {}
-        """Why a server was not added, by its id. The leader asks again and again, and logs only a change."""
+        """Why each server was not added, by id. The leader keeps retrying, and logs only a change of
+        reason."""
         driver.observers.configuration.append(self._changed.set)
 
     def members_changed(self) -> None:
@@ -111,7 +114,7 @@ class Membership:
         return [server for server in found if server is not None]
 
     async def _wait_for_change(self, timeout_ns: int) -> None:
-        """Until gossip or the configuration changes, or the time is over."""
+        """Wait until the gossip pool or the Raft configuration changes, for at most `timeout_ns`."""
         clock = self._ports.clock
         timer = clock.call_at(clock.monotonic_ns() + timeout_ns, self._changed.set)
         try:
@@ -120,21 +123,21 @@ class Membership:
             timer.cancel()
         self._changed.clear()
 
-    # --- The beginning
+    # --- Bootstrapping
 
     async def bootstrap(self) -> None:
-        """Have a cluster begin, or return when there is one."""
+        """Bootstrap a cluster once `bootstrap_expect` servers are alive. Returns early if one exists."""
         expect, own_id = self._config.bootstrap_expect, self._config.node_id
         waited = 0
         await self._founder.go_on()
         while expect and not self._founder.has_cluster and not self._founder.has_to_be_added:
-            # Who expects nothing waits to be added.
+            # Servers without `bootstrap_expect` wait to be added.
             servers = sorted((one for one in self._servers("alive") if one.expect), key=_by_id)
             if len(servers) < expect:
                 await self._wait_for_change(RECONCILE_INTERVAL_NS)
                 continue
             ids = [server.id for server in servers]
-            if own_id not in ids:  # this one is leaving
+            if own_id not in ids:  # this server is leaving
                 return
             if any(server.expect != expect for server in servers):
                 log.error("not bootstrapping: not all servers have bootstrap_expect %d", expect)
@@ -150,10 +153,11 @@ class Membership:
         if expect and not self._founder.has_cluster:
             log.info("there is a cluster already: waiting to be added")
 
-    # --- The leader's
+    # --- Reconciling, on the leader
 
     async def reconcile(self, leader: Leader) -> None:
-        """One change at a time, until the configuration is what it should be."""
+        """Keep the Raft configuration in line with the gossip pool, one change at a time. This is a leader
+        duty."""
         core = self._driver.core
         self._probation = Probation(
             self._ports.clock.monotonic_ns(), 2 * HEARTBEAT_NS * self._config.raft_multiplier
@@ -163,11 +167,11 @@ class Membership:
             autopilot = Autopilot(*(getattr(self._config, name) for name in Autopilot.__struct_fields__))
             if autopilot != Autopilot(
                 server_stabilization_ns=autopilot.server_stabilization_ns
-            ):  # as `Name` sets
+            ):  # `Name` sets the stabilization time
                 await leader.apply(Configure(autopilot, modify_index=0))
         if forced or not cluster(leader.store).id:
             name = str(UUID(int=self._ports.random.getrandbits(128), version=4))
-            # Who was given up may come back with what only the lost had: it is of another cluster now.
+            # A lost server may return with entries that the recovery discarded. A new id keeps it out.
             await leader.apply(Name(name, self._config.server_stabilization_ns, forced))
         if forced:
             self._driver.assert_configuration()
@@ -205,7 +209,7 @@ class Membership:
         known = {(one.id, one.address) for one in configuration.servers}
         strangers = [server for server in alive if (server.id, server.text) not in known]
         ours = await asyncio.gather(*(self._is_ours(server, row.id) for server in strangers))
-        # Who votes goes on voting.
+        # AddNonvoter does not demote a voter whose address has changed.
         return next(
             (AddNonvoter(one.id, one.text) for one, is_ours in zip(strangers, ours, strict=True) if is_ours),
             None,
@@ -226,7 +230,8 @@ class Membership:
         )
 
     async def _is_ours(self, server: ServerInfo, own_cluster: str) -> bool:
-        """Whether it answers at its address, is who it is said to be, and of no other cluster."""
+        """Return whether a server responds at its address, has the advertised id, and is in no other
+        cluster."""
         told = self._refused.get(server.id) == "foreign"
         try:
             async with asyncio.timeout(ANSWER_SECONDS):
@@ -242,7 +247,7 @@ class Membership:
         if identity.cluster:
             ours = identity.cluster == own_cluster
         else:
-            # It left or was cut off before the cluster had a name, or has not applied that yet.
+            # It left or was partitioned before the cluster had an id, or has not applied that entry yet.
             known = {peer.id for peer in core.configuration.servers}
             ours = identity.era == core.era and not known.isdisjoint(identity.peers)
         if identity.peers and not ours:
@@ -272,7 +277,8 @@ class Membership:
     # --- Leaving
 
     async def hand_over(self) -> None:
-        """Make another server the leader, if this one is and there is another (Consul: server.go, Leave)."""
+        """Transfer leadership, if this server is the leader and has another voter (Consul: server.go,
+        Leave)."""
         core = self._driver.core
         if core.role is not Role.LEADER or len(core.configuration.voters) < 2:
             return
@@ -286,7 +292,7 @@ class Membership:
             log.warning("no server took over leadership: there is no leader until the next election")
 
     async def await_removal(self) -> None:
-        """Return once the others do not count on this server any more, or have had time enough."""
+        """Wait until this server is removed from the Raft configuration, for at most `REMOVAL_TIMEOUT_NS`."""
         if len(self._driver.core.configuration.voters) < 2:
             return
         try:
@@ -297,9 +303,10 @@ class Membership:
             log.warning("not taken out of the cluster in time: the others still count on this server")
 
     async def _is_removed(self) -> bool:
-        """Whether a server has a configuration without this one.
+        """Return whether another server's Raft configuration excludes this server.
 
-        This one's own says nothing: the leader has no reason to replicate to a server that it removes.
+        The local configuration cannot tell, because the leader need not replicate to a server that it
+        removes.
         """
         own_id = self._config.node_id
         others = [server for server in self._servers("alive") if server.id != own_id]
@@ -307,7 +314,7 @@ class Membership:
         return any(peers and own_id not in peers for peers in answers)
 
     async def _peers_of(self, server: ServerInfo) -> Sequence[str]:
-        """The ids of the members that it knows, itself among them; none if it does not answer."""
+        """Return the ids in a server's Raft configuration, or an empty sequence if it does not respond."""
         try:
             async with asyncio.timeout(ANSWER_SECONDS):
                 return (await self._router.ask(server.address, Identify(""))).peers

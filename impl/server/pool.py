@@ -1,7 +1,7 @@
-"""Runs the gossip core: datagrams, streams and time in, effects out.
+"""Runs the gossip core: feeds it datagrams, stream messages and time, and carries out its effects.
 
-A gossip message may be lost, so a local error in sending a datagram is no error. An exchange over a stream is
-one connection: a request, an answer, the end. What goes over either is encrypted here, if the pool has keys.
+Gossip tolerates message loss, so an error in sending a datagram is ignored. Each stream exchange uses one
+connection for one request and its response. Both kinds of traffic are encrypted here if the pool has keys.
 """
 
 from __future__ import annotations
@@ -34,12 +34,14 @@ from splitbrain.impl.ports import Listener, Ports, Timer
 from splitbrain.impl.server.keyring import PoolKeys
 
 EXCHANGES_MAX = 128
-"""Streams served at a time (memberlist: maxPushStateRequests)."""
+"""How many incoming streams are served at a time (memberlist: maxPushStateRequests)."""
 
 
 class Pool:
-    """One agent's part in a gossip pool, alive. `changed` is called after each change of a member, `told`
-    with each user event."""
+    """The shell that connects an agent's gossip core to the network and the clock.
+
+    It calls `changed` after each change of a member, and `told` with each user event.
+    """
 
     def __init__(
         self,
@@ -52,7 +54,7 @@ class Pool:
         pool_keys: PoolKeys,
     ) -> None:
         self.name = name
-        """"lan" or "wan"."""
+        """The kind of pool: "lan" or "wan"."""
         self.keys = pool_keys
         self.log = logging.getLogger(f"agent.serf.{name}")
         self.gossip = gossip
@@ -72,7 +74,10 @@ class Pool:
         self._left: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     async def open(self) -> None:
-        """Bind both sockets. OSError if the port is taken, BrokenConfig if the keyring is no use."""
+        """Load the keyring and bind both sockets.
+
+        Raises OSError if the port is taken, and BrokenConfig if the keyring is invalid.
+        """
         if await self.keys.load():
             config = self.gossip.config
             size = config.packet_bytes_max - OVERHEAD_BYTES
@@ -84,7 +89,7 @@ class Pool:
         self.settle()
 
     def close(self) -> None:
-        """Vanish, as a crash would."""
+        """Close the sockets without notifying the other members, as a crash would."""
         self._closed = True
         if self._timer is not None:
             self._timer.cancel()
@@ -103,7 +108,7 @@ class Pool:
         return self._ports.clock.monotonic_ns()
 
     async def join(self, addresses: Sequence[Address]) -> list[str]:
-        """Exchange states with each address. Returns for each what went wrong, or ""."""
+        """Exchange state with each address (push/pull). Returns an error message for each, "" on success."""
         loop = asyncio.get_running_loop()
         futures = []
         for address in addresses:
@@ -115,13 +120,13 @@ class Pool:
         return await asyncio.gather(*futures)
 
     async def leave(self) -> None:
-        """Go with a word; returns when the others can know."""
+        """Leave the pool gracefully, and wait until the leave has been broadcast."""
         self.gossip.leave(self.now_ns())
         self.settle()
         await self.told_all()
 
     async def told_all(self) -> None:
-        """Return when the others can know that we leave."""
+        """Wait until this agent's leave has been broadcast."""
         await asyncio.shield(self._left)
 
     def fire(self, name: str, payload: bytes) -> None:
@@ -130,7 +135,7 @@ class Pool:
         self.settle()
 
     async def ask(self, name: str, payload: bytes, relay_factor: int) -> Answers:
-        """What all members say to a query, or those that answer in time. Raises TooLarge."""
+        """Send a Serf query to all members, and return the responses that arrive in time. Raises TooLarge."""
         question = self.gossip.ask(name, payload, relay_factor, self.now_ns())
         future: asyncio.Future[Answers] = asyncio.get_running_loop().create_future()
         self._asking[question] = future
@@ -146,13 +151,13 @@ class Pool:
 
     @property
     def tags(self) -> Mapping[str, str]:
-        """Our own."""
+        """This member's tags."""
         member = self.gossip.member(self.gossip.name)
         assert member is not None
         return member.tags
 
     def set_tags(self, tags: Mapping[str, str]) -> None:
-        """Replace our own, and tell the others. Raises TooLarge."""
+        """Replace this member's tags, and broadcast the change. Raises TooLarge."""
         self.gossip.set_tags(tags, self.now_ns())
         self.settle()
 
@@ -164,7 +169,7 @@ class Pool:
     # --- The core's effects
 
     def settle(self) -> None:
-        """Carry out what the core wants, and set its timer. To be called after every input."""
+        """Carry out the core's pending effects, and set its timer. Call this after every input."""
         if self._closed:
             return
         members_changed = False
@@ -218,7 +223,7 @@ class Pool:
             return
         try:
             self._datagrams.sendto(self.keys.encrypt(effect.data), effect.to)
-        except (OSError, ValueError) as error:  # no way there, or not from an IPv4 socket
+        except (OSError, ValueError) as error:  # no route, or a different address family
             self.log.debug("sending to %s:%d: %s", *effect.to, error)
 
     async def _answer_about_keys(self, query: Query) -> None:
@@ -242,7 +247,7 @@ class Pool:
         try:
             async with asyncio.timeout(effect.timeout_ns / 1e9):
                 await self._ports.network.connect(lambda: exchange, effect.to)
-                # Shielded: else the time-out would cancel the very future that is to say that it has come.
+                # Shielded, or the timeout would cancel the future that has to report it.
                 await asyncio.shield(exchange.finished)
         except (OSError, TimeoutError) as failure:
             exchange.end(str(failure) or "no answer")
@@ -254,7 +259,7 @@ class Pool:
             self.settle()
 
     def exchange_began(self, exchange: _Exchange) -> None:
-        """A peer opened a stream. If there are too many, the address with the most loses its oldest.
+        """Track an incoming stream. Over the limit, close the oldest stream of the address that has the most.
 
         Refusing the new stream would let idle connections, which need no key, keep all agents from joining.
         """
@@ -271,7 +276,7 @@ class Pool:
 
 
 class _Datagrams(asyncio.DatagramProtocol):
-    """The pool's datagrams."""
+    """The UDP protocol that decrypts packets and passes them to the gossip core."""
 
     def __init__(self, pool: Pool) -> None:
         self._pool = pool
@@ -290,7 +295,7 @@ class _Datagrams(asyncio.DatagramProtocol):
 
 
 class _Exchange(asyncio.Protocol):
-    """One stream: ours, with a request to send and an answer to wait for, or a peer's."""
+    """One request and its response over TCP: outgoing if `effect` is given, incoming otherwise."""
 
     def __init__(self, pool: Pool, effect: OpenStream | None) -> None:
         self.task: asyncio.Task[None] | None = None
@@ -301,12 +306,12 @@ class _Exchange(asyncio.Protocol):
         self._deadline: Timer | None = None
         self.source: Address = ("?", 0)
         self.finished: asyncio.Future[str] = asyncio.get_running_loop().create_future()
-        """Why there is no answer; "" if there is."""
+        """Completes with the error message, or with "" on success."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         peer = transport.get_extra_info("peername")
-        if peer:  # nothing if it has gone again already
+        if peer:  # None if the peer has already disconnected
             self.source = (peer[0], peer[1])
         if self._effect is not None:
             self._transport.write(self._pool.keys.encrypt_stream(self._effect.request))
@@ -322,7 +327,7 @@ class _Exchange(asyncio.Protocol):
             self._pool.log.warning("malformed stream of %s:%d: %s", *self.source, error)
             if self._effect is None and not self.finished.done():
                 self.end(str(error))
-                self._answer(encode(ErrorReply(str(error))))  # who has no key, or another one, is to know
+                self._answer(encode(ErrorReply(str(error))))  # report a missing or wrong key to the peer
             else:
                 self.end(str(error))
                 self.abort()
@@ -357,6 +362,6 @@ class _Exchange(asyncio.Protocol):
         self._pool.exchange_ended(self)
 
     def end(self, why: str) -> None:
-        """The exchange is over, if it is not already."""
+        """Complete the exchange with the error `why`, unless it has already finished."""
         if not self.finished.done():
             self.finished.set_result(why)

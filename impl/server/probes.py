@@ -1,11 +1,11 @@
-"""How the checks that an agent runs find out whether something is well.
+"""Runs an agent's HTTP, TCP and script health checks.
 
-A check is passing, warning or critical, with words for it. It is asked at intervals, or says so itself in
-time (TTL).
+A check yields a status (passing, warning or critical) and an output text. The agent runs these kinds at
+intervals; a TTL check is updated by its application instead.
 
     HTTP(S)  2xx passes, 429 warns; redirects are followed
-    TCP      whoever accepts a connection passes
-    script   exit status 0 passes, 1 warns; only where the agent allows scripts
+    TCP      an accepted connection passes
+    script   exit status 0 passes, 1 warns; only if the agent allows scripts
 
 Source: Consul, agent/checks/check.go.
 """
@@ -37,16 +37,16 @@ TIMEOUT_NS = 10 * SECOND_NS
 OUTPUT_BYTES_MAX = 4096
 REDIRECTS = (301, 302, 303, 307, 308)
 REQUESTS_MAX = 10
-"""For one HTTP check, with its redirects."""
+"""The most requests that one HTTP check sends, including redirects."""
 END_SECONDS = 1.0
-"""For a script that was killed."""
+"""How long to wait for a killed script to exit."""
 
 Finding = tuple[str, str]
-"""A status, and words for it."""
+"""The status and the output of one run of a check."""
 
 
 async def ask(probe: Probe, ports: Ports) -> Finding:
-    """What is so just now."""
+    """Run a check once, and return its status and output. A timeout or an error is critical."""
     timeout_ns = probe.timeout_ns or TIMEOUT_NS
     asking = {"http": _ask_http, "tcp": _ask_tcp, "script": _run_script}[probe.type]
     try:
@@ -79,7 +79,7 @@ def _redirected(probe: Probe, status: int, location: str) -> Probe:
 
 
 async def _exchange(probe: Probe, ports: Ports) -> tuple[int, str, str]:
-    """The status, the beginning of the body, and the Location header."""
+    """Send one HTTP request, and return the status, the start of the body, and the Location header."""
     url = urlsplit(probe.http)
     secure = url.scheme == "https"
     host, port = url.hostname or "", url.port or (443 if secure else 80)
@@ -101,7 +101,7 @@ async def _exchange(probe: Probe, ports: Ports) -> tuple[int, str, str]:
 
 @cache
 def _tls_context(*, verify: bool) -> ssl.SSLContext:
-    """Trusts the system's authorities."""
+    """Return a client TLS context that trusts the system's certificate authorities."""
     context = ssl.create_default_context()
     if not verify:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
@@ -126,7 +126,7 @@ def _request(probe: Probe, url: SplitResult) -> bytes:
 
 
 class _Answer(asyncio.Protocol):
-    """One request, and the beginning of its answer."""
+    """A protocol that sends one HTTP request and collects the start of the response."""
 
     def __init__(self, request: bytes) -> None:
         self.done: asyncio.Future[tuple[int, str]] = asyncio.get_running_loop().create_future()
@@ -159,7 +159,7 @@ class _Answer(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         if self.done.done():
             return
-        try:  # an answer may go on until the connection ends
+        try:  # a response without a length ends with the connection
             self.done.set_result((self._parser.get_status_code(), self._body.decode(errors="replace")))
         except httptools.HttpParserError:
             self.done.set_exception(exc or ConnectionResetError("closed without an answer"))
@@ -187,7 +187,10 @@ async def _run_script(probe: Probe, ports: Ports) -> Finding:
 
 
 async def run_program(arguments: Sequence[str], stdin: bytes = b"", **variables: str) -> tuple[int, str]:
-    """Returns the exit status and the end of the output. Cancelling kills the program. Raises OSError."""
+    """Run a program, and return its exit status and the end of its output.
+
+    Cancellation kills the program. Raises OSError if it cannot be started.
+    """
     start = asyncio.get_running_loop().subprocess_exec(
         _Run,
         *arguments,
@@ -227,11 +230,11 @@ async def _kill(transport: asyncio.SubprocessTransport, run: _Run) -> None:
 
 
 class _Run(asyncio.SubprocessProtocol):
-    """One run of a script, with the end of its output."""
+    """A protocol that collects the end of a subprocess's output."""
 
     def __init__(self) -> None:
         self.over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        """It has ended, and so has its output."""
+        """Completes when the process has exited and its pipes are closed."""
         self.output = b""
 
     def pipe_data_received(self, fd: int, data: bytes) -> None:
@@ -243,7 +246,10 @@ class _Run(asyncio.SubprocessProtocol):
 
 
 class Judge:
-    """Makes a status of findings: some have to agree before it changes (Consul: StatusHandler)."""
+    """Damping for a flapping check: its status changes only after enough consecutive results.
+
+    (Consul: StatusHandler.)
+    """
 
     def __init__(self, probe: Probe) -> None:
         self._probe = probe
@@ -251,7 +257,7 @@ class Judge:
         self._failures = 0
 
     def hear(self, status: str) -> str | None:
-        """What it is now; None if it stays as it was."""
+        """Record a result, and return the check's new status, or None if no threshold is reached."""
         probe = self._probe
         if status != CRITICAL:
             self._successes, self._failures = self._successes + 1, 0

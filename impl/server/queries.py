@@ -1,7 +1,7 @@
-"""Queries, answered from this server's state: at once, or when it has changed (blocking queries).
+"""Answers queries from this server's state, at once or after a change (blocking queries).
 
-A blocking query is verified anew at every look: the leader that it began with may not be one any more.
-(Consul: agent/blockingquery.)
+A blocking query verifies leadership each time it is evaluated, because the server may have been deposed while
+the query waited. (Consul: agent/blockingquery.)
 """
 
 from __future__ import annotations
@@ -17,20 +17,21 @@ from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.state import Query, Store
 
 JITTER_FRACTION = 16
-"""Up to a sixteenth is added to each wait, lest all who wait come back together."""
+"""Each wait is extended by up to a sixteenth at random, so that waiting clients do not all return
+together."""
 
 Result = TypeVar("Result")
 Result_co = TypeVar("Result_co", covariant=True)
 
 
 class Answered(Protocol[Result_co]):
-    """A query, or as much of it as somebody may see."""
+    """A query that can be evaluated against the store, with or without an ACL filter."""
 
     def answer(self, store: Store) -> tuple[int, Result_co]: ...
 
 
 def wait_ns_max(request: Request[Any], options: Options) -> int:
-    """How long the answer may be held back, jitter and all; 0 for anything but a blocking query."""
+    """Return the longest that a request may block, including jitter; 0 unless it is a blocking query."""
     if options.min_index == 0 or not isinstance(request, Query):
         return 0
     longest_ns = wait_ns(options)
@@ -38,21 +39,24 @@ def wait_ns_max(request: Request[Any], options: Options) -> int:
 
 
 def after_waiting(options: Options, waited_ns: int) -> Options:
-    """For the same request, asked again: a blocking query waits only for what is left of its time."""
+    """Return the options for a retry: a blocking query waits only for its remaining time."""
     if options.min_index == 0:
         return options
     return msgspec.structs.replace(options, wait_ns=max(1, wait_ns(options) - waited_ns))
 
 
 class Queries:
-    """Reads of one server."""
+    """The executor of one server's queries, for all consistency modes."""
 
     def __init__(self, driver: Driver, ports: Ports) -> None:
         self._driver = driver
         self._ports = ports
 
     async def answer(self, query: Answered[Result], options: Options) -> Reply[Result]:
-        """Raises NotLeader unless the query is stale."""
+        """Evaluate a query, blocking if `options.min_index` is set.
+
+        Raises NotLeader on a follower, unless the consistency mode is stale.
+        """
         if options.min_index > 0:
             return await self._answer_when_changed(query, options)
         await self._verify(options)
@@ -63,14 +67,14 @@ class Queries:
         longest_ns = wait_ns(options)
         longest_ns += self._ports.random.randrange(longest_ns // JITTER_FRACTION + 1)
         changed = asyncio.Event()
-        # One reading of the clock: were the end any later than the timer, nobody would wake us for it.
+        # Read the clock once: if the deadline were later than the timer, nothing would wake the query.
         end_ns = self._ports.clock.monotonic_ns() + longest_ns
         timer = self._ports.clock.call_at(end_ns, changed.set)
         try:
             while True:
                 changed.clear()
                 await self._verify(options)
-                # From here to the watches there is no `await`: no change falls in between.
+                # There is no `await` from here until the watches are set, so no change is missed.
                 (index, result), seen = store.look(query.answer)
                 if index > options.min_index or self._ports.clock.monotonic_ns() >= end_ns:
                     return self._reply(index, result)
@@ -84,13 +88,13 @@ class Queries:
             timer.cancel()
 
     async def _verify(self, options: Options) -> None:
-        """Whether this server may answer with that consistency (Consul: rpc.go, consistentRead)."""
+        """Verify leadership as far as the consistency mode requires (Consul: rpc.go, consistentRead)."""
         match options.consistency:
             case "stale":
                 pass
             case "default":
                 if not self._driver.has_lease():
-                    await self._driver.read_barrier()  # as a new leader must, and one that may be cut off
+                    await self._driver.read_barrier()  # this leader is new, or may be partitioned
             case "consistent":
                 await self._driver.read_barrier()
 

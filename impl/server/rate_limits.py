@@ -31,7 +31,7 @@ log = logging.getLogger("agent.rpc")
 
 
 class TokenBucket:
-    """Starts with `burst` tokens and refills at `rate` tokens a second. A negative rate means no limit."""
+    """A bucket that starts with `burst` tokens and gains `rate` a second. A negative rate means no limit."""
 
     def __init__(self, rate: float, burst: float, clock: Clock) -> None:
         self._rate, self._burst, self._clock = rate, burst, clock
@@ -51,7 +51,7 @@ class TokenBucket:
 
 
 class RateLimits:
-    """The limits of one agent."""
+    """The rate limiters of one agent."""
 
     def __init__(self, config: RateLimitConfig, clock: Clock) -> None:
         self.counters = {"consul.client.rpc.exceeded": 0, "consul.rpc.rate_limit.exceeded": 0}
@@ -59,7 +59,7 @@ class RateLimits:
         self.configure(config)
 
     def configure(self, config: RateLimitConfig) -> None:
-        """Start over with full buckets."""
+        """Apply new limits, starting with full buckets."""
         self._config = config
         self._own = TokenBucket(config.rpc_rate, config.rpc_max_burst, self._clock)
         self._reads, self._writes = (

@@ -1,14 +1,14 @@
-"""What to change next in the Raft configuration, as a function of what the leader knows.
+"""Chooses the next change of the Raft configuration from the leader's view of the servers (autopilot).
 
 Rules
 -----
-1. Nothing is done that would leave the living without a quorum. Where the dead are in the way of somebody who
-   leaves, they go first, while the leaver still answers.
-2. A new server votes once it has caught up and been healthy for a while.
-3. One that left, or that the operator has forced to, is taken out.
-4. One that failed stays, since it may come back, unless a smaller quorum is enough without it: that is, where
-   the number of voters is even, as it is once a dead one has been replaced.
-5. Servers are known by their ids alone. Addresses may go round, and an emptied disk makes another server.
+1. No change may leave the live servers without a quorum. If dead servers block the removal of a leaving one,
+   they are removed first, while the leaving server still responds.
+2. A new server becomes a voter once it has caught up and stayed healthy for the stabilization time.
+3. A server that left, or that an operator forced to leave, is removed.
+4. A failed server stays, because it may return, unless its removal shrinks the quorum. That is so when the
+   number of voters is even, as it is once a dead server has been replaced.
+5. Servers are identified only by their ids. Addresses may be reused, and a wiped disk makes a new server.
 """
 
 from __future__ import annotations
@@ -23,30 +23,29 @@ from splitbrain.impl.raft.membership import changed
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Known:
-    """The servers, by their ids."""
+    """The leader's view of the servers' health, as sets of server ids."""
 
     alive: frozenset[str]
-    """By gossip."""
+    """The servers that gossip reports alive."""
     heard: frozenset[str]
-    """By Raft, lately; the leader itself among them. So are, for a while, those that a new leader has not
-    heard
-    yet: they are not dead for that."""
+    """The servers with recent Raft contact, and the leader itself. A new leader includes all servers for a
+    grace period, so that they are not taken for dead."""
     answering: frozenset[str]
-    """Those of them that this leader has heard indeed: on no others it can count."""
+    """The servers in `heard` that have really responded to this leader. Only they count toward a quorum."""
     failed: frozenset[str] = frozenset()
-    """By gossip."""
+    """The servers that gossip reports failed."""
     gone: frozenset[str] = frozenset()
-    """They left, or the operator has had enough of them."""
+    """The servers that left, were forced to leave, or were reaped."""
     steady: frozenset[str] = frozenset()
-    """Of those that do not vote, those that may from now on."""
+    """The non-voters that are ready for promotion."""
 
 
 def wanted_change(
     configuration: Configuration, known: Known, *, cleans_up: bool, voters_min: int
 ) -> ConfigurationChange | None:
-    """The next one; None if the configuration is as it should be, or nothing can be done."""
+    """Return the next configuration change, or None if none is needed or none is safe."""
 
-    answering = known.answering - known.failed  # of a death either may be the first to know
+    answering = known.answering - known.failed  # either Raft or gossip may notice a failure first
 
     def leaves_a_quorum(change: ConfigurationChange) -> bool:
         voters = changed(configuration, change).voters
@@ -62,7 +61,7 @@ def wanted_change(
     ]
     removable = [RemoveServer(server.id) for server in gone if voters != (server.id,)]
     wanted += removable
-    if removable:  # and that may be no quorum, so far
+    if removable:  # removing a leaving server may need the dead ones removed first
         wanted += [RemoveServer(server.id) for server in dead if server not in gone]
     if cleans_up:
         wanted += [RemoveServer(server.id) for server in dead if not server.voter]
@@ -73,31 +72,32 @@ def wanted_change(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Newcomer:
-    """A member that does not vote yet."""
+    """The health of a server that is not a voter yet."""
 
     id: str
     alive: bool
-    """By gossip."""
+    """Whether gossip reports the server alive."""
     missing: int | None
-    """How many of the committed entries it lacks; None if it has told of none."""
+    """How many committed entries the server lacks; None if it has acknowledged none."""
     silent_ns: int
-    """For how long Raft has not heard it."""
+    """The time since the last Raft contact."""
 
 
 class Probation:
-    """Newcomers are watched before they vote, for as long as a leader leads."""
+    """A tracker of how long each non-voter has been healthy during one leader's term."""
 
     def __init__(self, begun_ns: int, heartbeats_ns: int) -> None:
-        """Silence of less than some heartbeats says nothing."""
+        """Start tracking at `begun_ns`. A silence of up to `heartbeats_ns` is always tolerated."""
         self._begun_ns = begun_ns
         self._heartbeats_ns = heartbeats_ns
         self._healthy_since_ns: dict[str, int] = {}
 
     def passed(self, newcomers: Iterable[Newcomer], autopilot: Autopilot, now_ns: int) -> frozenset[str]:
-        """Who may vote from now on."""
+        """Record the non-voters' health, and return the ids of those that are ready for promotion."""
         needed_ns = autopilot.server_stabilization_ns
         if now_ns - self._begun_ns < needed_ns * 11 // 10:
-            needed_ns = 0  # nobody can have been watched for so long (Consul: ServerStabilizationTime)
+            # the leader is too new to have observed that long (Consul: ServerStabilizationTime)
+            needed_ns = 0
         silence_ns = max(autopilot.last_contact_threshold_ns, self._heartbeats_ns)
         healthy = {
             one.id

@@ -1,13 +1,15 @@
-"""After a quorum is lost for good: the operator says who is left, in `peers.json` in the data directory.
+"""Outage recovery: after quorum is lost for good, the operator lists the surviving servers in `peers.json`.
 
     [{"id": "c21d...", "address": "10.1.0.1:8300"}, ...]
 
-Every server that is left is stopped, gets the same file, and is started. They elect a leader among them as
-always: the one whose log is the longest of a majority. So writes that no quorum had may come back, and what
-only the lost servers had is gone. They themselves may come back as new servers, with empty disks. What the
-file says is kept as `recovery`, with the term up to which it overrules the log, and so can be read again
-after any power cut. (The file is Consul's. hashicorp/raft, api.go, RecoverCluster, takes what each server has
-for decided.)
+The operator stops every surviving server, puts the same file in its data directory, and starts it. The
+survivors hold a normal election, which the most up-to-date log of a majority wins. So uncommitted writes may
+reappear, and writes that only the lost servers had are gone. The lost servers can rejoin as new servers, with
+empty disks.
+
+The file's content is saved as `recovery`, with the term up to which it overrides the log, so it survives a
+power cut. The format of `peers.json` is Consul's. (RecoverCluster in hashicorp/raft's api.go instead treats
+each server's whole log as committed.)
 """
 
 from __future__ import annotations
@@ -26,13 +28,13 @@ from splitbrain.impl.state import StateError
 FILE = "peers.json"
 KEPT = "recovery"
 FORMAT_VERSION = 1
-"""Of the file `KEPT`."""
+"""The format version of the file `KEPT`."""
 
 log = logging.getLogger("agent.server")
 
 
 class BrokenPeers(StateError):
-    """The file makes no sense. Nothing has changed."""
+    """An invalid `peers.json`. Nothing on disk has changed."""
 
     def __init__(self, why: str) -> None:
         super().__init__(f"{FILE}: {why}")
@@ -61,24 +63,28 @@ def _configuration(data: bytes) -> Configuration:
 
 
 def _configured(restored: Restored) -> int:
-    """The term of the latest configuration that the log may tell of."""
+    """Return the term of the latest configuration entry, or else the snapshot's term."""
     terms = [entry.term for entry in restored.entries if entry.kind == EntryKind.CONFIGURATION]
     return max(terms, default=0 if restored.snapshot is None else restored.snapshot.term)
 
 
 async def recover(disk: Disk, restored: Restored) -> Recovery | None:
-    """Who is in the cluster by the operator's word, if he has given it; `restored`: what else is on disk."""
+    """Return the configuration that an operator forced with `peers.json`, at this start or earlier, or None.
+
+    A new `peers.json` is saved as `KEPT` and removed. `restored` is the Raft state from the disk.
+    """
     if FILE in disk.names():
         configuration = _configuration(disk.read(FILE))
         recovery = Recovery(first_term(configuration, restored.hard_state.term), configuration)
         if KEPT in disk.names():
             before = msgspec.msgpack.decode(disk.read(KEPT), type=Recovery)
             if before.configuration == configuration and _configured(restored) <= before.term:
-                recovery = before  # he was told the same twice, and has heard nothing else since
+                recovery = before  # the same file was given twice, with no configuration change in between
         kept = msgspec.msgpack.encode(add_version(recovery, FORMAT_VERSION))
         await disk.replace(KEPT, kept)
         disk.remove(FILE)
-        await disk.replace(KEPT, kept)  # flushes the directory: the file must not be back after a power cut
+        # Write again to sync the directory: `peers.json` must not reappear after a power cut.
+        await disk.replace(KEPT, kept)
         log.warning("goes on with %s", ", ".join(server.address for server in recovery.configuration.servers))
         return recovery
     if KEPT in disk.names():

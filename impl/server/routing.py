@@ -1,26 +1,26 @@
-"""Who answers a request, and what is tried again.
+"""Routes each request to the server that can handle it, and decides what to retry.
 
-A server answers stale queries itself, passes everything else on to the leader, and holds it for a while if
-there is none. A client agent asks one server, and another if that fails; so does a server that is asked for
-another datacenter.
+A server answers stale queries itself and forwards everything else to the leader. If there is no leader, it
+holds the request for a while. A client agent tries one server, and another if that fails. So does a server
+that forwards a request to another datacenter.
 
 Rules (Consul: agent/consul/rpc.go, canRetry)
 ---------------------------------------------
-1. Within the hold timeout (and the time that a blocking query waits): "no leader" is always tried again, for
-   nothing has happened; so is what could not be sent, or was one call too many; a lost connection only for
-   requests without an effect. It is tried again as soon as there is another leader or server to ask, and now
-   and then.
+1. Retries happen within the hold timeout, plus the wait time of a blocking query. "No leader", an unsent
+   request and a busy server are always retried, because nothing has happened. A lost connection is retried
+   only for requests without an effect. A retry starts as soon as the leader or the servers change, or after a
+   random pause.
 2. A request with an effect (`has_effect`) is never sent again after its response was lost. It fails with
    `Code.UNKNOWN`: a 500 whose text does not end in NO_LEADER, NO_SERVERS, NO_PATH or NOBODY_THERE. Those four
    texts prove that the request had no effect. (Consul resends events, renewals and keyring changes.)
-3. A request that a server has passed on is answered or refused, not passed on again.
-4. An error that has crossed an RPC is prefixed "rpc error making call: ", once per crossing.
-5. A command that fits into no frame is refused: it would never be replicated, nor anything behind it.
-6. Nobody waits for who is gone: a server takes back what it asked of a leader once that leads no more, as far
-   as it knows, or leads another term; an agent, what it asked of a server that gossip calls failed. (Consul
+3. A request that a server has forwarded is answered or refused, never forwarded again.
+4. An error is prefixed with "rpc error making call: " once for each RPC hop.
+5. A command too large for a frame is refused: it could never be replicated, and would block the log.
+6. Calls to a deposed or failed server are abandoned. A server cancels its calls to a leader once it learns
+   that the leader's term is over. An agent cancels its calls to a server that gossip reports failed. (Consul
    waits until the connection breaks.)
-7. Another datacenter answers as if it were asked there, its hold timeout included. Each of its servers is
-   asked once: if none answers, it is lost, and that is no reason to wait. (Consul's forwardDC asks one.)
+7. A remote datacenter handles a forwarded request like a direct one, including its hold timeout. Each of its
+   servers is tried once. If none responds, the request fails without waiting. (Consul's forwardDC tries one.)
 8. Within the hold timeout, a client agent takes a rate-limited request to another server, and a follower
    repeats a write that the leader's limit has refused.
 """
@@ -70,10 +70,11 @@ NO_PATH = "No path to datacenter"
 NOBODY_THERE = "Remote DC has no server currently reachable"
 
 RETRY_FRACTION = 16
-"""Of the hold timeout: the longest pause between two tries (Consul: structs.JitterFraction)."""
+"""The longest pause between retries is the hold timeout divided by this (Consul: structs.JitterFraction)."""
 
 BALANCE_NS = 120_000_000_000
-"""After this, and up to half as much more, other servers are asked (Consul: clientRPCMinReuseDuration)."""
+"""The interval between reshuffles of the server list, plus up to 50% jitter (Consul:
+clientRPCMinReuseDuration)."""
 
 APPLY_TIMERS = {
     **dict.fromkeys(kv.FEATURE.commands, "kvs.apply"),
@@ -86,7 +87,7 @@ Result = TypeVar("Result")
 
 
 class _TryAgain(Exception):
-    """Nothing has happened that matters; the failure is for when there is no time left to try again."""
+    """An attempt failed and is safe to retry. `failure` is raised if no time is left for that."""
 
     def __init__(self, text: str, code: Code = Code.NO_LEADER) -> None:
         super().__init__(text)
@@ -94,11 +95,11 @@ class _TryAgain(Exception):
 
 
 class _Silent(_TryAgain):
-    """Who was asked has not answered: perhaps another one does, at once."""
+    """A server did not respond, so another can be tried at once."""
 
 
 class Router:
-    """Routes the requests of one agent."""
+    """The request router of one agent."""
 
     def __init__(
         self,
@@ -118,20 +119,21 @@ class Router:
         self._pool: Pool | None = None
         self._queries: Queries | None = None
         self.guard: Guard | None = None
-        """Where access control is on."""
+        """The ACL enforcer; None if ACLs are disabled."""
         self.incompatible: dict[str, str] = {}
-        """Why a server of another release cannot be asked, by its id. Raft may still follow it."""
+        """Why RPCs to a server of another release are impossible, by its id. Raft may still follow that
+        server."""
         self._followed: tuple[str, int, Address] | None = None
-        """The leader that was asked last: its id, its term, and where."""
+        """The id, term and address of the leader that requests were last forwarded to."""
         self._alive: set[Address] = set()
-        """The servers that gossip calls so."""
+        """The addresses of the servers that gossip reports alive."""
         self._changed = asyncio.Event()
-        """Set, and replaced, when there may be another to ask."""
+        """An event that is set and replaced when the leader or the live servers change."""
         self.requests = 0
         self.samples = Samples()
 
     def serve(self, driver: Driver, founder: Founder, pool: Pool) -> None:
-        """This agent is a server with this state, in this gossip pool."""
+        """Switch to server mode, and handle requests with this Raft driver and LAN pool."""
         self._pool = pool
         self._driver = driver
         self._founder = founder
@@ -140,7 +142,8 @@ class Router:
         self._wake()
 
     def members_changed(self, alive: set[Address], failed: set[Address]) -> None:
-        """Gossip tells of changes; these are the servers."""
+        """Update the addresses of live and failed servers from gossip, and abandon calls to the failed
+        ones."""
         for address in sorted(failed - alive):
             self._clients.give_up(address, 0, f"{address[0]}:{address[1]} has failed and not answered")
         if alive != self._alive:
@@ -151,7 +154,7 @@ class Router:
         self._clients.close()
 
     async def request(self, request: Request[Result], options: Options = DEFAULT) -> Reply[Result]:
-        """Get an answer. Raises RequestFailed with Consul's text."""
+        """Route a request and return its reply. Raises RequestFailed with Consul's error text."""
         self.requests += 1
         if self.guard is not None and self._config.server:
             options = self.guard.routed(request, options)
@@ -163,7 +166,7 @@ class Router:
         return reply
 
     async def answer(self, request: Request[Result], options: Options, forwarded: bool) -> Reply[Result]:
-        """Answer another agent's call. Raises RequestFailed."""
+        """Handle an RPC from another agent. Raises RequestFailed."""
         if options.crossed and self._is_elsewhere(options):
             raise RequestFailed(NO_PATH)
         if not forwarded:
@@ -174,14 +177,14 @@ class Router:
             raise error.failure from None
 
     async def ask(self, address: Address, inquiry: Inquiry[Result]) -> Result:
-        """What a server knows of itself. Raises Unreachable, ConnectionLost or RequestFailed."""
+        """Send a request to one specific server. Raises Unreachable, ConnectionLost or RequestFailed."""
         reply: Reply[Result] = await self._clients.call(
             address, inquiry, DEFAULT, True, self._config.rpc_client_timeout_ns
         )
         return reply.result
 
     async def _hold(self, request: Request[Result], options: Options) -> Reply[Result]:
-        """Try until it is answered or the hold timeout is over."""
+        """Retry a request until it is answered or the hold timeout expires."""
         clock = self._ports.clock
         hold_ns = self._config.rpc_hold_timeout_ns
         began_ns = clock.monotonic_ns()
@@ -192,27 +195,28 @@ class Router:
             try:
                 if self._driver is None:
                     if self._config.server:
-                        raise _TryAgain(NO_LEADER)  # it is about to start
+                        raise _TryAgain(NO_LEADER)  # this server is still starting
                     return await self._ask_one_of(self._servers, request, left)
                 if self._is_elsewhere(options):
                     return await self._ask_elsewhere(request, left)
                 return await self._serve(request, left, forwarded=False)
             except _TryAgain as error:
                 pause_ns = self._ports.random.randrange(hold_ns // RETRY_FRACTION + 1)
-                # A server that was asked has held it as long itself; a blocking query may have waited longer.
+                # A server that reports "no leader" has held the request itself, and would do so again. The
+                # cap excludes the time that a blocking query waited.
                 held = error.failure.code is Code.NO_LEADER
                 waited_ns = min(clock.monotonic_ns() - tried_ns, hold_ns) if held else 0
                 if clock.monotonic_ns() + pause_ns + waited_ns >= deadline_ns:
                     raise error.failure from error
             try:
                 async with asyncio.timeout(pause_ns / 1e9):
-                    await changed.wait()  # which may have been while this was tried
+                    await changed.wait()  # already set if the change came during the attempt
             except TimeoutError:
                 pass
             left = after_waiting(options, clock.monotonic_ns() - began_ns)
 
     def _wake(self) -> None:
-        """Whoever waits to try again does so now."""
+        """Wake all requests that are waiting to retry."""
         self._changed.set()
         self._changed = asyncio.Event()
 
@@ -220,7 +224,7 @@ class Router:
 
     @property
     def core(self) -> Raft:
-        """Of a server."""
+        """The Raft core. Only a server has one."""
         assert self._driver is not None
         return self._driver.core
 
@@ -264,7 +268,7 @@ class Router:
         return nearest(self.gossip, self._config.datacenter)
 
     def identity(self) -> Identity:
-        """Who this server is."""
+        """Return this server's id, datacenter, cluster id, Raft peers and era."""
         assert self._driver is not None
         name = cluster(self._driver.machine.store).id
         peers = tuple(server.id for server in self.core.configuration.servers)
@@ -276,20 +280,20 @@ class Router:
         core, guard, store = self._driver.core, self.guard, self._driver.machine.store
         try:
             if isinstance(request, Query):
-                # Without ever having heard a leader, nobody knows how old this server's state is.
+                # A server that has never heard from a leader cannot tell how stale its state is.
                 stale = options.consistency == "stale"
                 if core.leader == core.id or (stale and self._driver.leader_contact_age_ns() is not None):
                     if guard is None:
                         return await self._queries.answer(request, options)
                     seen = await guard.seen(request, options, store)
                     reply = await self._queries.answer(seen, options)
-                    if options.min_index:  # it may have waited for longer than anybody's word is believed
+                    if options.min_index:  # the cached token may have expired while the query blocked
                         later = await guard.seen(request, options, store)
                         if later.authority is not seen.authority:
                             seen = later
                             at_once = msgspec.structs.replace(options, min_index=0)
                             reply = await self._queries.answer(seen, at_once)
-                    # It would tell those without a token what they are not told.
+                    # The flag would reveal to anonymous callers that hidden results exist.
                     return msgspec.structs.replace(reply, filtered=seen.filtered and bool(options.token))
             elif isinstance(request, Command):
                 if core.leader == core.id:
@@ -339,14 +343,14 @@ class Router:
         self._wake()
 
     def _take_back(self) -> None:
-        """What was asked of the leader that is none any more, or is found elsewhere."""
+        """Abandon the calls to the previous leader, which was deposed or has a new address."""
         if self._followed is not None:
             _, term, address = self._followed
             self._followed = None
             why = f"{address[0]}:{address[1]} leads no more and has not answered"
             self._clients.give_up(address, term, why)
 
-    # --- For another datacenter
+    # --- Forwarding to another datacenter
 
     def _is_elsewhere(self, options: Options) -> bool:
         return options.datacenter not in ("", self._config.datacenter)
@@ -357,7 +361,7 @@ class Router:
             raise RequestFailed(NO_PATH)
         why = NOBODY_THERE
         crossing = msgspec.structs.replace(options, crossed=True)
-        for server in list(servers):  # others change their order meanwhile
+        for server in list(servers):  # concurrent requests reorder the list
             if server not in servers:
                 continue
             try:
@@ -367,13 +371,13 @@ class Router:
             except _TryAgain as error:
                 if error.failure.code is Code.BUSY:
                     raise
-                raise error.failure from None  # for a leader it was held there
-        raise RequestFailed(why)  # a client agent is not to try again, either
+                raise error.failure from None  # the remote server has already waited for a leader
+        raise RequestFailed(why)  # a client agent must not retry either
 
-    # --- On a client agent, and there
+    # --- Choosing a server, on a client agent or for another datacenter
 
     async def keep_balanced(self) -> None:
-        """For as long as this agent runs: do not ask the same server for ever."""
+        """Shuffle the server lists periodically, to spread the load. Runs until cancelled."""
         while True:
             await self._ports.clock.sleep(BALANCE_NS + self._ports.random.randrange(BALANCE_NS // 2))
             self._servers.shuffle()
@@ -400,7 +404,8 @@ class Router:
     async def _call(
         self, address: Address, request: Request[Result], options: Options, forwarded: bool, term: int = 0
     ) -> Reply[Result]:
-        """One try at another server, as leader of a term if one is given."""
+        """Make one RPC attempt, and classify its failure. A nonzero `term` addresses the leader of that
+        term."""
         timeout_ns = self._config.rpc_client_timeout_ns + wait_ns_max(request, options)
         try:
             return await self._clients.call(address, request, options, forwarded, timeout_ns, term)

@@ -1,14 +1,13 @@
-"""Calls between agents: many at a time over one connection, each answered once, in any order.
+"""RPC between agents: concurrent calls share one connection, and each gets one response, in any order.
 
 Rules
 -----
-1. The caller is told how a call failed, since that decides whether it may try again. `Unreachable`: there was
-   no connection, and the request was not sent. `ConnectionLost`: it was sent, and the connection broke, or
-   time ran out, before an answer came; it may have been done. RequestFailed: that is the answer, and has a
-   code.
-2. A call that nobody waits for any more is taken back: the server stops working on it, if it is not done yet.
-3. A long answer is sent in parts, and others have their turn in between.
-4. A request that makes no sense is refused; what is no call at all costs the connection.
+1. The exception tells the caller whether a retry is safe. `Unreachable`: the request was not sent.
+   `ConnectionLost`: it was sent, but the connection broke or the call timed out, so it may have taken effect.
+   `RequestFailed`: the server responded with an error, which has a code.
+2. When a caller stops waiting, the call is cancelled on the server too, unless it has finished.
+3. A long response is sent in parts, interleaved with other responses.
+4. An invalid request gets an error response. A frame that is not a call closes the connection.
 """
 
 from __future__ import annotations
@@ -38,70 +37,71 @@ from splitbrain.impl.state.result_cache import Remembered
 CONNECT_TIMEOUT_NS = 1_000_000_000
 
 CALLS_IN_PROGRESS_MAX = 65536
-"""Per connection: a server passes on all the blocking queries of its client agents over one."""
+"""The limit per connection. It is high because a server forwards all its clients' blocking queries over
+one."""
 
 REQUEST_BYTES_MAX = FRAME_BYTES_MAX - 1024 * 1024
-"""A longer one is refused: something goes around a command on its way to the other servers."""
+"""The largest request. It leaves room in a frame for the Raft message that replicates a command."""
 
 PART_BYTES = 128 * 1024
-"""A longer answer is cut into such."""
+"""The size of the parts into which a longer response is split."""
 
 ANSWER_BYTES_MAX = 64 * 1024 * 1024
-"""A longer one is not sent, unless the request says `answer_bytes_max`. (A query over all keys has one
-answer.)"""
+"""The largest response, unless the request sets `answer_bytes_max`. A query over all keys is one response."""
 
 UNREAD_BYTES_MAX = 4 * ANSWER_BYTES_MAX
-"""A caller that leaves more than this unread loses the connection, not the server its memory."""
+"""The most response bytes that a caller may leave unread before its connection is closed."""
 
 REMEMBERED_MAX = 100
-"""Answers that nobody can change. Most come again as they were: then they are not decoded again, nor is their
-JSON made anew."""
+"""The capacity of the cache of immutable results. A repeated response then needs neither decoding nor a new
+JSON encoding."""
 
 LAST_WORD_NS = 100_000_000
-"""How long a write still waits for a server that is given up: a leader that hands over answers its writes."""
+"""How long a write still waits for an abandoned server. A leader that steps down gracefully responds in
+time."""
 
 TOO_MANY_CALLS = "RPC rate limit exceeded"
-"""The answer to a call beyond that, which is not done. (Consul: structs.ErrRPCRateExceeded.)"""
+"""The error for a call that exceeds a limit and is not executed (Consul: structs.ErrRPCRateExceeded)."""
 
 log = logging.getLogger("agent.rpc")
 
 Answerer = Callable[[Request[Any], Options, bool], Awaitable[Reply[Any]]]
-"""Answers a request that came from another agent: with these options, and perhaps passed on. Or
-RequestFailed."""
+"""A handler of incoming RPCs. It takes the request, its options, and whether a server forwarded it. It can
+raise RequestFailed."""
 
 Decoder = Callable[[msgspec.Raw], Request[Any]]
-"""Raises msgspec.MsgspecError."""
+"""A function that decodes a request, or raises msgspec.MsgspecError."""
 
 
 class Unreachable(Exception):
-    """No connection to the server: the request was not sent."""
+    """There was no connection to the server, so the request was not sent."""
 
 
 class ConnectionLost(Exception):
-    """No answer to a request that was sent: it may or may not have been done."""
+    """A request was sent but got no response. It may or may not have taken effect."""
 
 
 # --- On the wire
 
 
 class Call(msgspec.Struct, array_like=True, frozen=True, tag=0):
-    """A request."""
+    """The wire message that carries a request."""
 
     id: int
     request: msgspec.Raw
     options: Options
     forwarded: bool = False
-    """Whether a server passes it on: the receiver then answers or refuses, lest it go round for ever."""
+    """Whether a server forwarded the call. The receiver must not forward it again, which prevents loops."""
 
 
 class Cancel(msgspec.Struct, array_like=True, frozen=True, tag=1):
-    """Nobody waits for the answer to the call `id` any more."""
+    """The wire message that cancels the call `id`."""
 
     id: int
 
 
 class Answer(msgspec.Struct, array_like=True, frozen=True, tag=0):
-    """A reply."""
+    """The wire message that carries a successful response."""
 
     id: int
     result: msgspec.Raw
@@ -112,7 +112,7 @@ class Answer(msgspec.Struct, array_like=True, frozen=True, tag=0):
 
 
 class Failure(msgspec.Struct, array_like=True, frozen=True, tag=1):
-    """The request was not answered."""
+    """The wire message that carries an error response."""
 
     id: int
     code: Code
@@ -120,7 +120,7 @@ class Failure(msgspec.Struct, array_like=True, frozen=True, tag=1):
 
 
 class Part(msgspec.Struct, array_like=True, frozen=True, tag=2):
-    """A piece of a long answer. All together are an `Answer`, as it would be sent alone."""
+    """One piece of a long response. The concatenated pieces are an encoded `Answer`."""
 
     id: int
     data: bytes
@@ -133,7 +133,7 @@ _decode_answer = msgspec.msgpack.Decoder(Answer | Failure | Part).decode
 
 
 class Servant:
-    """Answers the calls that come in on one connection."""
+    """The server side of one RPC connection."""
 
     def __init__(self, frames: Frames, decode: Decoder, answer: Answerer) -> None:
         self._frames = frames
@@ -141,7 +141,7 @@ class Servant:
         self._answer = answer
         self._outbox = _Outbox(frames)
         self._tasks: dict[int, asyncio.Task[None]] = {}
-        """By the call's id."""
+        """The task of each call in progress, by call id."""
         frames.received = self._received
         frames.lost = self._lost
 
@@ -160,7 +160,7 @@ class Servant:
             self._frames.reject(f"two calls with the id {call.id}")
             return
         if len(self._tasks) >= CALLS_IN_PROGRESS_MAX:
-            # Not by closing the connection: the others' calls are on it too, and some of them are writes.
+            # Keep the connection open: it carries other calls, and some of them are writes.
             self._frames.send(_encode(Failure(call.id, Code.BUSY, TOO_MANY_CALLS)))
             return
         try:
@@ -177,7 +177,8 @@ class Servant:
     async def _serve(self, call: Call, request: Request[Any]) -> None:
         message: Answer | Failure
         done = has_effect(request)
-        """If there is an answer, however long: then it is not to be tried again."""
+        """Whether the request has an effect, so that it must not be retried if its response cannot be
+        sent."""
         try:
             reply = await self._answer(request, call.options, call.forwarded)
             result = msgspec.Raw(_encode(reply.result))
@@ -186,7 +187,7 @@ class Servant:
             )
         except RequestFailed as error:
             message = Failure(call.id, error.code, str(error))
-        except Exception as error:  # a bug must not be taken for silence
+        except Exception as error:  # report a bug, or the caller would only see a timeout
             log.exception("answering %s", type(request).__name__)
             message = Failure(call.id, Code.UNKNOWN, f"internal error: {type(error).__name__}: {error}")
         encoded = _encode(message)
@@ -195,26 +196,26 @@ class Servant:
             why = f"the answer has {len(encoded)} bytes, at most {size_max} can be sent: ask for less"
             encoded = _encode(Failure(call.id, Code.UNKNOWN if done else Code.REFUSED, why))
         if self._outbox.unread_bytes + len(encoded) > UNREAD_BYTES_MAX and len(encoded) > PART_BYTES:
-            # The connection is others' as well: they are not to lose their answers for it.
+            # Fail only this call, so that the other calls on the connection keep their responses.
             why = f"{self._outbox.unread_bytes} bytes are unread"
             encoded = _encode(Failure(call.id, Code.UNKNOWN if done else Code.BUSY, why))
         self._outbox.send(call.id, encoded)
 
     def _lost(self) -> None:
-        # Nobody waits for these any more. What was proposed may be committed yet, as the caller must assume.
+        # The callers are gone. A proposed command may still be committed, as they must assume.
         for task in self._tasks.values():
             task.cancel()
 
 
 class _Outbox:
-    """Answers on their way out. The long ones wait for the peer to read, and take turns."""
+    """The send queue for responses. Long responses take turns, and wait for the peer to read."""
 
     def __init__(self, frames: Frames) -> None:
         self._frames = frames
         self._long: deque[tuple[int, memoryview]] = deque()
-        """Calls, and what is left of their answers."""
+        """The call id and the unsent rest of each long response."""
         self._unsent_bytes = 0
-        """Of these."""
+        """The total size of the data in `_long`."""
         frames.writable = self._go_on
 
     @property
@@ -244,10 +245,10 @@ class _Outbox:
 
 
 class Clients:
-    """Connections to other servers, opened when needed and shared.
+    """A pool of shared RPC connections to servers, opened on demand.
 
-    A leader is asked over a connection of its own for each term: when the term is over, so is the connection,
-    and nobody waits on it any more.
+    Calls to a leader use a separate connection for each term. When the term ends, that connection is closed
+    and its calls fail.
     """
 
     def __init__(self, ports: Ports) -> None:
@@ -265,7 +266,7 @@ class Clients:
         timeout_ns: int,
         term: int = 0,
     ) -> Reply[Any]:
-        """Ask the server at `address`, as leader of a term if one is given.
+        """Send a request to the server at `address`. A nonzero `term` addresses the leader of that term.
 
         Raises Unreachable, ConnectionLost or RequestFailed.
         """
@@ -275,7 +276,8 @@ class Clients:
         return await client.call(request, options, forwarded, timeout_ns)
 
     def give_up(self, address: Address, term: int, why: str) -> None:
-        """Expect no more of this server, in this term: its calls fail, writes after a last chance."""
+        """Abandon the connection to a server for a term. Reads fail at once, and writes after
+        `LAST_WORD_NS`."""
         client = self._clients.pop((address, term), None)
         if client is None:
             return
@@ -298,7 +300,7 @@ class Clients:
 
 
 class _Client:
-    """One connection."""
+    """The client side of one RPC connection."""
 
     def __init__(self, ports: Ports, address: Address, remembered: Remembered) -> None:
         self._ports = ports
@@ -310,20 +312,20 @@ class _Client:
         self._connecting: asyncio.Task[None] | None = None
         self._waiting: dict[int, tuple[Request[Any], asyncio.Future[Reply[Any]]]] = {}
         self._parts: dict[int, bytearray] = {}
-        """What there is of long answers."""
+        """The data received so far for each long response, by call id."""
         self._next_id = 0
         self._end = ""
-        """Why nothing is sent any more; empty while it is."""
+        """Why the connection was abandoned; empty while it is in use."""
 
     async def call(
         self, request: Request[Any], options: Options, forwarded: bool, timeout_ns: int
     ) -> Reply[Any]:
         frames = self._frames or await self._open()
-        if self._end or not frames.is_open:  # since it was opened, before we had our turn
+        if self._end or not frames.is_open:  # it closed before this task resumed
             raise Unreachable(f"{self._name}: {self._end or 'closed'}")
         try:
             body = msgspec.Raw(_encode(request))
-        except RecursionError:  # it came in by a shorter way
+        except RecursionError:  # the decoder of the HTTP body allowed deeper nesting
             raise RequestFailed("there is something too deep in it to be passed on", Code.REFUSED) from None
         self._next_id += 1
         call_id = self._next_id
@@ -341,7 +343,7 @@ class _Client:
                 frames.send(_encode(Cancel(call_id)))
 
     async def _open(self) -> Frames:
-        """Share one attempt between all who wait for it; the one who gives up does not end it."""
+        """Open the connection. All callers share one attempt, and cancelling a caller does not cancel it."""
         if self._opening is None:
             loop = asyncio.get_running_loop()
             self._opening = loop.create_future()
@@ -364,7 +366,7 @@ class _Client:
             frames.abort()
         finally:
             if opening.done():
-                frames.abort()  # nobody wants it any more
+                frames.abort()  # the connection was abandoned meanwhile
         self._opening = None
         if frames.is_open:
             self._frames = frames
@@ -388,7 +390,7 @@ class _Client:
     def _answered(self, message: Answer | Failure | Part) -> None:
         request, future = self._waiting.get(message.id, (None, None))
         if request is None or future is None or future.done():
-            return  # nobody waits for it any more
+            return  # the call was cancelled or timed out
         if isinstance(message, Answer):
             result = self._result(request, message.result)
             future.set_result(
@@ -407,7 +409,7 @@ class _Client:
         return self._remembered.get(_encode(request), came, lambda: decode_result(request, came))
 
     def _joined(self, part: Part) -> bytearray | None:
-        """The whole answer, if this is its last part."""
+        """Buffer one part of a long response, and return the whole response after the last part."""
         if part.id not in self._waiting:
             return None
         parts = self._parts.setdefault(part.id, bytearray())
@@ -426,7 +428,7 @@ class _Client:
                 future.set_exception(ConnectionLost(why))
 
     def take_back(self, why: str) -> None:
-        """Send nothing more. All calls fail but the writes that were sent: nobody can send these again."""
+        """Stop sending, and fail all pending calls except the writes, which cannot be retried."""
         self._end = why
         self._stop_opening()
         self._fail(lambda request: not has_effect(request), why)
@@ -445,6 +447,6 @@ class _Client:
 
 
 def _look_at(opening: asyncio.Future[Frames]) -> None:
-    """All who waited for a connection may have given up before it failed: that is no error of its own."""
+    """Retrieve the future's exception, so that asyncio does not log it if all waiters have been cancelled."""
     if not opening.cancelled():
         opening.exception()

@@ -1,7 +1,7 @@
-"""TLS between agents: how they connect to server ports, and who is let in.
+"""TLS between agents: outgoing connections to server ports, and the check of a server's certificate.
 
-A connection begins with one byte in the clear, which says that TLS follows; in it, the byte that says what
-for, as without TLS (Consul: agent/pool/conn.go, RPCTLS).
+A connection starts with one plaintext byte that announces TLS. The usual protocol byte follows inside TLS
+(Consul: agent/pool/conn.go, RPCTLS).
 
 Source: Consul, tlsutil/config.go (`wrapTLSClient`, `AuthorizeServerConn`), agent/consul/rpc.go.
 """
@@ -20,19 +20,19 @@ TLS: Final = 3
 
 
 def server_name(datacenter: str, domain: str) -> str:
-    """What the certificate of a server is for."""
+    """Return the host name that a server's certificate must have."""
     return f"server.{datacenter}.{domain.rstrip('.')}"
 
 
 def is_server(session: Session, datacenter: str, domain: str) -> bool:
-    """Whether the peer's certificate is that of a server of this datacenter."""
+    """Return whether the peer's certificate is that of a server of this datacenter."""
     name = server_name(datacenter, domain).lower()
     accepted = (name, f"*.{name.partition('.')[2]}")
     return any(one.lower() in accepted for one in session.names())
 
 
 class RpcNetwork:
-    """`ports.Network` whose streams to servers are as the contexts say."""
+    """A `ports.Network` whose outgoing connections use TLS if the agent's TLS settings require it."""
 
     def __init__(
         self,
@@ -55,7 +55,7 @@ class RpcNetwork:
         return await self._network.datagrams(factory, address)
 
     async def connect(self, factory: Callable[[], asyncio.Protocol], address: Address) -> asyncio.Transport:
-        """OSError also if the server is not who it should be."""
+        """Connect to a server. Raises OSError if that fails, or if its certificate is rejected."""
         contexts = self._contexts()
         if contexts.rpc_out is None:
             return await self._network.connect(factory, address)

@@ -29,10 +29,10 @@ TERM_STEP_MAX = 2**24
 """How far one message can raise the term. A message with the largest term would prevent all elections."""
 
 ERA_STEP_MAX = 64
-"""No cluster is recovered so often while a server is away, or before one joins."""
+"""The most recoveries that a server can have missed while it was down, or before it joined."""
 
 UNFINISHED_BYTES_MAX = 256 * 1024 * 1024
-"""For incomplete frames on all connections together. The connection that exceeds it is closed."""
+"""The buffer limit for incomplete frames on all connections. The connection that exceeds it is closed."""
 
 MUCH_UNFINISHED = 1024 * 1024
 """The total is checked only when one connection has buffered more than this."""
@@ -62,7 +62,7 @@ class ServerPort:
         self._listener: Listener | None = None
 
     async def open(self) -> None:
-        """Raises OSError if the port is taken."""
+        """Start listening. Raises OSError if the port is taken."""
         address = (self._config.bind_addr, self._config.server_port)
         self._listener = await self._ports.network.listen(lambda: _Connection(self), address)
 
@@ -73,13 +73,13 @@ class ServerPort:
             connection.abort()
 
     def connection_made(self, connection: _Connection) -> Timer:
-        """Returns the timer that closes the connection unless the handshake ends first."""
+        """Track a new connection, and return the timer that closes it unless the handshake ends first."""
         self.connections[connection] = None
         clock = self._ports.clock
         return clock.call_at(clock.monotonic_ns() + self._config.rpc_handshake_timeout_ns, connection.abort)
 
     def connection_opened(self, connection: _Connection, kind: int) -> None:
-        """Another agent has said what its connection is for."""
+        """Attach the Raft or RPC handler to a connection, according to its protocol byte `kind`."""
         is_server = self._may_be_server(connection)
         if kind == RAFT and not is_server:
             connection.reject("its certificate is not that of a server of this datacenter")
@@ -92,7 +92,8 @@ class ServerPort:
             connection.reject(f"first byte {kind}: expected {RPC} (RPC) or {RAFT} (Raft)")
 
     def _may_be_server(self, connection: _Connection) -> bool:
-        """A client agent's certificate must not be enough for Raft or for the bootstrap."""
+        """Return whether the peer may use Raft and the bootstrap. A client agent's certificate is not
+        enough."""
         if not (self.tls().rpc_demanded and self.tls().names_demanded):
             return True
         session = connection.session
@@ -115,14 +116,14 @@ class ServerPort:
             if self._driver.core.configuration.get(message.source) is None:
                 connection.reject(f"its term is {message.term}, and ours {self._driver.core.term}")
                 return
-            # A step towards it: a server that such messages have brought far ahead is to be one of us again.
+            # Advance by one bounded step, so that a member whose term is far ahead can eventually rejoin.
             log.warning("%s has term %d, and we %d", message.source, message.term, self._driver.core.term)
             message = AppendReply(message.source, message.target, term_max, rejected=True, index=0)
         self._driver.receive(message)
 
 
 def _begins_an_era(term: int, own_term: int) -> bool:
-    """Whether an operator's recoveries can have brought another server so far ahead."""
+    """Return whether `peers.json` recoveries can explain why `term` is so far ahead of `own_term`."""
     far = recoveries(term) - recoveries(own_term)
     return term // ERA != own_term // ERA and far <= ERA_STEP_MAX and term % ERA <= ERA // 2
 
@@ -135,9 +136,9 @@ class _Connection(Frames):
         self._port = port
         self._deadline: Timer | None = None
         self._guest: str | None = None
-        """The other agent's address, as long as it counts."""
+        """The peer's IP address, if the connection counts toward the limit per client."""
         self.session: Session | None = None
-        """If it speaks TLS."""
+        """The TLS session; None on a plaintext connection."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -181,7 +182,7 @@ class _Connection(Frames):
         try:
             return session.receive(data)
         except ssl.SSLError as error:
-            transport.flush()  # an alert says why
+            transport.flush()  # send the TLS alert
             transport.beneath.close()
             self._transport = None
             log.warning("closed the connection with %s: %s", self.peer, explain_tls(error))

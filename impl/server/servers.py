@@ -1,7 +1,7 @@
-"""The servers of this datacenter, as gossip tells of them.
+"""Server discovery: the gossip tags that agents advertise, and the list of live servers.
 
-Every agent advertises what it is in its tags, named as Consul names them (agent/metadata/server.go), so that
-no agent need be told where the servers are.
+Every agent advertises its role in its tags, under Consul's names (agent/metadata/server.go), so no agent
+needs the servers' addresses in its configuration.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from splitbrain.impl.gossip import Member
 from splitbrain.impl.version import VERSION
 
 FLAVOR = "proconsul"
-"""Tells our servers from Consul's, which speak Raft in another way."""
+"""The tag value that distinguishes proconsul's servers from Consul's, whose Raft protocol differs."""
 
 RPC_VERSION = 2
 """The version of the protocol between agents (`rpc`, `frames` and Raft's messages).
@@ -30,7 +30,7 @@ _BUILD_OF_RPC_1 = "1.0.0"
 
 
 def tags_of(config: AgentConfig) -> dict[str, str]:
-    """What this agent advertises in every pool that it is in."""
+    """Return the tags that this agent advertises in every pool."""
     tags = {
         "role": "consul" if config.server else "node",
         "dc": config.datacenter,
@@ -49,7 +49,7 @@ def tags_of(config: AgentConfig) -> dict[str, str]:
 
 
 def lan_tags(config: AgentConfig) -> dict[str, str]:
-    """In its datacenter's pool: also where the others find it for the one of all datacenters."""
+    """Return this agent's tags for the LAN pool. A server adds its WAN port."""
     tags = tags_of(config)
     if config.server and config.serf_wan_port is not None:
         tags["wan_join_port"] = str(config.serf_wan_port)
@@ -73,9 +73,9 @@ def describe_incompatibility(name: str, tags: Mapping[str, str]) -> str:
 def objections(
     news: Mapping[str, Mapping[str, str]], members: Iterable[Member], datacenter: str
 ) -> Mapping[str, str]:
-    """Which of these (tags by name) cannot be in one pool with the members, and why.
+    """Return why each candidate (tags by name) may not join a LAN pool with `members`, if it may not.
 
-    (Consul: agent/consul/merge.go; the words are its own.)
+    The messages are Consul's (agent/consul/merge.go).
     """
     owners = {member.tags.get("id"): member.name for member in members if member.status == "alive"}
     found = {}
@@ -97,7 +97,7 @@ def objections(
 
 
 class ServerList:
-    """Whom to ask: the live servers, one of them in front until it fails.
+    """The live servers of a datacenter, in order of preference. The first is used until it fails.
 
     Source: Consul, agent/router/manager.go.
     """
@@ -106,13 +106,13 @@ class ServerList:
         self._random = source
         self._servers: list[ServerInfo] = []
         self.names: dict[str, str] = {}
-        """Of all that were ever there, by their ids."""
+        """The name of every server that was ever listed, by id."""
 
     def __iter__(self) -> Iterator[ServerInfo]:
         return iter(self._servers)
 
     def update(self, servers: Iterable[ServerInfo]) -> None:
-        """These are there now. Those that were keep their places, new ones come in anywhere."""
+        """Replace the servers. Known ones keep their order, and new ones are inserted at random positions."""
         present = {server.id: server for server in servers}
         self.names |= {server.id: server.name for server in present.values()}
         self._servers = [present.pop(old.id) for old in self._servers if old.id in present]
@@ -123,10 +123,10 @@ class ServerList:
         return self._servers[0] if self._servers else None
 
     def shuffle(self) -> None:
-        """Have anybody in front, so that those who came late have their share."""
+        """Reorder the servers at random, so that those that joined late get their share of the load."""
         self._random.shuffle(self._servers)
 
     def failed(self, server: ServerInfo) -> None:
-        """Put it last, if it is still first."""
+        """Move a failed server to the end of the list, if it is still first."""
         if self._servers and self._servers[0].id == server.id:
             self._servers.append(self._servers.pop(0))

@@ -23,7 +23,7 @@ GAUGE_ALIASES = {
 
 
 def stats(agent: Agent, router: Router, driver: Driver | None) -> dict[str, dict[str, str]]:
-    """Figures for people, in groups, as Consul's `/v1/agent/self` has them."""
+    """Return the agent's statistics in groups, as in Consul's `/v1/agent/self`."""
     groups = {
         "agent": {
             "check_monitors": str(sum(check.type == "script" for check in agent.local.checks.values())),
@@ -57,7 +57,7 @@ def stats(agent: Agent, router: Router, driver: Driver | None) -> dict[str, dict
 
 
 def gauges(agent: Agent, router: Router, driver: Driver | None) -> dict[str, float]:
-    """Present values, named as Consul names them where it has them."""
+    """Return the current value of each gauge, under Consul's name where there is one."""
     roles = [member.tags.get("role") for member in agent.members() if member.status == "alive"]
     gauges = {
         "consul.members.clients": float(roles.count("node")),
@@ -94,7 +94,7 @@ def gauges(agent: Agent, router: Router, driver: Driver | None) -> dict[str, flo
 
 
 def counters(router: Router, driver: Driver | None) -> dict[str, int]:
-    """What has happened since the start."""
+    """Return the value of each counter since the agent started."""
     counters = {"consul.rpc.request": router.requests}
     if driver is not None:
         counts = driver.counts

@@ -1,12 +1,12 @@
-"""The pool of all servers of all datacenters: by it they find each other, and whom to ask elsewhere.
+"""The WAN gossip pool, through which the servers of all datacenters discover each other.
 
 Rules
 -----
-1. A server is called NODE.DATACENTER here, for each datacenter may have a node of that name.
-2. One address of another datacenter is enough: whoever is in the LAN pool is brought along.
-3. Only servers are members. A datacenter is one cluster: another one with its name is refused, aloud. But a
-   server that is known to be of it stays so when the id changes, as after a recovery.
-4. Whom to ask in a datacenter is any of its servers, another one after it has failed.
+1. A server is named NODE.DATACENTER here, because node names are unique only within a datacenter.
+2. One address in another datacenter is enough to join: each server adds the servers of its LAN pool.
+3. Only servers are members. A datacenter is one cluster: a second cluster with the same datacenter name is
+   refused and logged. A known server stays a member when its cluster id changes, as after a recovery.
+4. A request for a datacenter goes to any of its servers, and to another if that one fails.
 
 Source: Consul, agent/router/router.go, agent/router/serf_flooder.go, agent/consul/merge.go.
 """
@@ -28,15 +28,15 @@ from splitbrain.impl.server.servers import FLAVOR, ServerList, describe_incompat
 
 SECOND_NS = 1_000_000_000
 LOOK_AGAIN_NS = 60 * SECOND_NS
-"""For servers that are in the LAN pool and not here, if nothing has changed there (Consul: flood.go)."""
+"""How often to look for LAN servers that are missing from the WAN pool (Consul: flood.go)."""
 SOON_NS = SECOND_NS
-"""The same at first, if one could not join."""
+"""The initial backoff after a LAN server could not be joined to the WAN pool."""
 
 log = logging.getLogger("agent.serf.wan")
 
 
 class Wan:
-    """One server's part in it. `changed` is called after each change of a member."""
+    """One server's membership in the WAN pool. It calls `changed` after each change of a member."""
 
     def __init__(
         self,
@@ -48,7 +48,7 @@ class Wan:
         cluster: Callable[[], str],
         changed: Callable[[], None],
     ) -> None:
-        """`neighbours`: the LAN pool's members. `cluster`: this datacenter's id, "" until it has one."""
+        """Set up the pool. `neighbours` returns the LAN members, and `cluster` the cluster id or ""."""
         self._config = config
         self._ports = ports
         self._port = port
@@ -57,9 +57,9 @@ class Wan:
         self._changed = changed
         self._look_again = asyncio.Event()
         self._servers: dict[str, ServerList] = {}
-        """By datacenter; an empty list if none of its servers is alive."""
+        """The live servers of each remote datacenter. The list is empty if none is alive."""
         self.failed: set[Address] = set()
-        """The ports of servers elsewhere that gossip calls so."""
+        """The RPC addresses of the remote servers that gossip reports failed."""
         self.pool = Pool(
             gossip(
                 f"{config.node_name}.{config.datacenter}",
@@ -72,7 +72,7 @@ class Wan:
             ports,
             (config.serf_wan_addr or config.bind_addr, port),
             self._members_changed,
-            lambda event: None,  # user events are each datacenter's own
+            lambda event: None,  # user events are local to a datacenter
             "wan",
             PoolKeys(config, ports, "wan"),
         )
@@ -84,27 +84,27 @@ class Wan:
     def members(self) -> list[Member]:
         return self.pool.gossip.members()
 
-    # --- Who is elsewhere
+    # --- Remote servers
 
     def servers(self, datacenter: str) -> ServerList | None:
-        """Whom to ask there, which may be nobody; None if there is no such datacenter."""
+        """Return a datacenter's live servers, possibly none, or None if the datacenter is unknown."""
         return self._servers.get(datacenter)
 
     def datacenter_of(self, server: Address) -> str | None:
-        """Of one that is elsewhere, and alive."""
+        """Return the datacenter of the live remote server at this address, or None."""
         for datacenter, servers in self._servers.items():
             if any(one.address == server for one in servers):
                 return datacenter
         return None
 
     def shuffle(self) -> None:
-        """Have anybody asked first, wherever."""
+        """Reorder the servers of every remote datacenter at random."""
         for servers in self._servers.values():
             servers.shuffle()
 
     @property
     def alive(self) -> set[Address]:
-        """The ports of all servers elsewhere that can be asked."""
+        """The RPC addresses of all live remote servers."""
         return {server.address for servers in self._servers.values() for server in servers}
 
     def _members_changed(self) -> None:
@@ -118,7 +118,7 @@ class Wan:
             there = alive.setdefault(datacenter, [])
             if member.status == "alive":
                 there.append(server)
-            elif member.status == "failed":  # who is leaving still answers
+            elif member.status == "failed":  # a leaving server still responds
                 self.failed.add(server.address)
         for datacenter in self._servers.keys() - alive.keys():
             del self._servers[datacenter]
@@ -127,10 +127,10 @@ class Wan:
         self._changed()
 
     def _objections(self, news: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
-        """Which of these (tags by name) cannot be in this pool, and why."""
+        """Return why each candidate (tags by name) may not join the WAN pool, if it may not."""
         clusters: dict[str, set[str]] = {}
         settled: set[tuple[str, str]] = set()
-        """Names and node ids of those that are of one already."""
+        """The names and node ids of the members that already advertise a cluster id."""
         owners: dict[tuple[str, str], str] = {}
         for member in self.members():
             if member.status == "alive":
@@ -138,7 +138,7 @@ class Wan:
                 owners[datacenter, member.tags.get("id", "")] = member.name
                 if member.tags.get("cluster"):
                     clusters.setdefault(datacenter, set()).add(member.tags["cluster"])
-                    if member.name != self.pool.gossip.name:  # who has our name is not we
+                    if member.name != self.pool.gossip.name:  # another server with this name is an impostor
                         settled.add((member.name, member.tags.get("id", "")))
         found = {}
         for name, tags in news.items():
@@ -163,10 +163,10 @@ class Wan:
                 )
         return found
 
-    # --- Who is here
+    # --- Local servers
 
     def look_again(self) -> None:
-        """The LAN pool's members or the cluster's id may have changed."""
+        """Wake `bring_neighbours`, because the LAN members or the cluster id may have changed."""
         self._look_again.set()
 
     async def join_configured(self) -> None:
@@ -182,7 +182,7 @@ class Wan:
         )
 
     async def bring_neighbours(self) -> None:
-        """For as long as this server runs: have all of the LAN pool's servers in this one."""
+        """Keep joining the LAN pool's servers to the WAN pool (Consul's flood join). Runs until cancelled."""
         pause_ns = SOON_NS
         told: set[tuple[Address, str]] = set()
         while True:
@@ -201,7 +201,7 @@ class Wan:
             await self._wait(pause_ns if failed else LOOK_AGAIN_NS)
 
     def _complain(self) -> None:
-        """Of whoever was taken for one of ours, before this cluster had its id."""
+        """Log the members of a same-named cluster that were admitted before this cluster had an id."""
         for member in self.members():
             datacenter, cluster = member.tags.get("dc"), member.tags.get("cluster")
             if datacenter == self._config.datacenter and cluster not in ("", self._cluster()):
@@ -213,7 +213,10 @@ class Wan:
                 )
 
     def _missing(self) -> list[Address]:
-        """Whoever was here, and failed or left, comes back by itself."""
+        """Return the WAN addresses of live LAN servers that this pool does not know.
+
+        Members that failed or left are excluded, because they rejoin by themselves.
+        """
         known = {member.name for member in self.members()}
         return [
             (member.address[0], int(port))

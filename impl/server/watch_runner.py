@@ -36,9 +36,10 @@ class Watches:
         self._running: list[tuple[Watch, asyncio.Task[None]]] = []
 
     def configure(self, watches: Sequence[Watch], default_token: str = "") -> None:
-        """Run exactly these. An unchanged watch goes on, so its handler may reload the agent.
+        """Run exactly these watches. An unchanged watch keeps running, so its handler may reload the agent.
 
-        A watch without a token starts over if the agent's default token has changed, and so have its rights.
+        A watch without a token restarts if the agent's default token has changed, because its rights have
+        too.
         """
         same_rights, self._default_token = default_token == self._default_token, default_token
         new, kept = list(watches), []
@@ -72,7 +73,7 @@ class Watches:
                 await self._ports.clock.sleep(seconds * SECOND_NS)
 
     async def _get(self, watch: Watch, path: str, query: dict[str, Any]) -> tuple[int, bytes]:
-        """The index and the body of the response. Raises RequestFailed."""
+        """Send a watch's GET request, and return the response's index and body. Raises RequestFailed."""
         if watch.datacenter:
             query["dc"] = watch.datacenter
         if watch.stale:
