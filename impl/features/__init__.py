@@ -1,11 +1,13 @@
-"""What proconsul can do: a file or a folder for each feature, and a line here.
+"""proconsul's features. Each has a module or a package, and a line in `FEATURES`.
 
-It has the feature's rows, commands, queries, HTTP handlers and the leader's duties; common parameters,
-headers, limits and consistency are dealt with before them.
+A feature defines its tables, commands, queries, HTTP handlers and leader duties. Common parameters, headers,
+limits and consistency modes are handled before a request reaches it.
 
-Imports go one way: `near` <- `catalog` <- `sessions` <- `kv` <- `txn`; `health` and `coordinate` stand on
-`catalog`, `query` on `sessions`, `snapshot` on `kv`, and `acl` on all of them. What follows from a change
-below, in the same entry of the log, those above have put down there (`catalog.FALLEN`, `sessions.ENDED`).
+Imports go one way: `near` <- `catalog` <- `sessions` <- `kv` <- `txn`. `health` and `coordinate` import
+`catalog`, `query` imports `sessions`, `snapshot` imports `kv`, and `acl` imports all of them. To react to a
+lower feature's change within the same log entry, a feature registers a hook there (`catalog.FALLEN`,
+`sessions.ENDED`).
+
 No feature imports `impl.server`: `impl.requests` and `impl.http.backend` declare what it may use of an agent.
 """
 

@@ -1,4 +1,4 @@
-"""/v1/agent/: the agent itself, and its view of the gossip pool.
+"""/v1/agent/: information about the agent, and its membership in the gossip pools.
 
 Source: Consul, agent/agent_endpoint.go; the numbers of a member's status are Serf's (serf.go, MemberStatus).
 """
@@ -21,7 +21,7 @@ STATUS = {"alive": 1, "leaving": 2, "left": 3, "failed": 4}
 
 
 async def _self(exchange: Exchange) -> Response:
-    """Configuration, membership and figures."""
+    """Return the agent's configuration, member record and statistics."""
     config = exchange.agent.config
     return exchange.json(
         {
@@ -52,17 +52,17 @@ async def _self(exchange: Exchange) -> Response:
 
 
 async def _members(exchange: Exchange) -> Response:
-    """Everyone whom this agent knows of; with `?wan`, the servers of all datacenters."""
+    """List the members of the LAN pool, or with `?wan` those of the WAN pool."""
     agent, authority = exchange.agent, await exchange.authority()
     members = agent.members()
-    if "wan" in exchange.parameters:  # of which only servers know
+    if "wan" in exchange.parameters:  # only servers are in the WAN pool
         members = agent.wan.members() if agent.wan else []
     seen = [member for member in members if authority.may(Access.READ, "node", member.name)]
     return exchange.json([_member(member) for member in seen], *exchange.hidden(len(members) - len(seen)))
 
 
 async def _host(exchange: Exchange) -> Response:
-    """What is known of the machine without asking it: the name."""
+    """Return host information. Only the name is reported, because the agent does not inspect the machine."""
     return exchange.json({"Host": {"hostname": exchange.agent.config.node_name}, "CollectionTime": 0})
 
 
@@ -77,20 +77,23 @@ async def _join(exchange: Exchange) -> Response:
 
 
 async def _reload(exchange: Exchange) -> Response:
-    """Answered once the catalog knows, if it can. (Consul does not say what needs a restart.)"""
+    """Reload the configuration, and wait briefly for the catalog sync.
+
+    Unlike Consul's, the response lists the keys that need a restart.
+    """
     waiting = await exchange.agent.reload()
     await exchange.agent.local.settled()
     return exchange.json({"AfterRestart": waiting})
 
 
 async def _leave(exchange: Exchange) -> Response:
-    """Answered when the others know, and before it stops: the answer could not get out afterwards."""
+    """Leave gracefully. Responds once the leave is broadcast, because a stopped agent could not respond."""
     await exchange.agent.begin_leaving()
     return Response(200)
 
 
 async def _force_leave(exchange: Exchange) -> Response:
-    """Declare the failed member in the path to have left."""
+    """Mark the failed member named in the path as left."""
     parameters = exchange.parameters
     exchange.agent.force_leave(parse_key(exchange.path), "prune" in parameters, wan="wan" in parameters)
     return Response(200)

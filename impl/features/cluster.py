@@ -1,7 +1,6 @@
-"""Which cluster this is, and how it looks after its servers by itself (Consul: autopilot).
+"""The cluster's id and its autopilot configuration.
 
-`/v1/operator/autopilot/configuration` is read and written here; what is done by it, `impl.server.membership`
-does.
+This module serves `/v1/operator/autopilot/configuration`; `impl.server.membership` acts on it.
 
 Source: Consul, agent/operator_endpoint.go, agent/structs/autopilot.go.
 """
@@ -23,21 +22,21 @@ SECOND_NS = 1000 * MILLISECOND_NS
 
 
 class Autopilot(msgspec.Struct, frozen=True):
-    """How it looks after its servers."""
+    """The settings for promoting new servers and removing dead ones automatically."""
 
     cleanup_dead_servers: bool = True
     last_contact_threshold_ns: Unsigned = 200 * MILLISECOND_NS
-    """A server that the leader has not heard for longer is not healthy."""
+    """The longest that a healthy server may go without contact with the leader."""
     max_trailing_logs: Unsigned = 250
-    """Nor is one that lags behind by more entries."""
+    """The most log entries that a healthy server may lag behind."""
     min_quorum: Unsigned = 0
-    """Dead servers are forgotten only while at least so many others vote."""
+    """The number of voters below which dead servers are not removed."""
     server_stabilization_ns: Unsigned = 10 * SECOND_NS
-    """A new server has to be healthy for so long before it votes."""
+    """How long a new server must be healthy before it becomes a voter."""
 
 
 class Cluster(msgspec.Struct, frozen=True):
-    """The one row."""
+    """The only row of the `CLUSTER` table."""
 
     id: str = ""
     autopilot: Autopilot = Autopilot()
@@ -48,12 +47,15 @@ CLUSTER = Schema("cluster", Cluster, lambda row: "")
 
 
 def cluster(store: Store) -> Cluster:
-    """Without an id until its first leader has named it."""
+    """Return the cluster's row. Its id is empty until the first leader assigns one."""
     return store[CLUSTER].get("") or Cluster()
 
 
 class Name(Command[bool], frozen=True, tag="name-cluster"):
-    """Give it an id, if it has none, or `anew`: whoever is not there for that is of another cluster."""
+    """A command that assigns the cluster's id if it has none, or replaces it if `anew` is set.
+
+    A server that misses the replacement belongs to a different cluster afterwards.
+    """
 
     id: str
     server_stabilization_ns: Unsigned = Autopilot().server_stabilization_ns
@@ -63,14 +65,14 @@ class Name(Command[bool], frozen=True, tag="name-cluster"):
         row = cluster(store)
         if self.anew or not row.id:
             autopilot = row.autopilot
-            if not row.id and not row.modify_index:  # else somebody has said how
+            if not row.id and not row.modify_index:  # otherwise autopilot is already configured
                 autopilot = Autopilot(server_stabilization_ns=self.server_stabilization_ns)
             store[CLUSTER].put(index, msgspec.structs.replace(row, id=self.id, autopilot=autopilot))
         return True
 
 
 class Configure(Command[bool], frozen=True, tag="autopilot"):
-    """How to look after the servers from now on. With an index: only if nobody else has said so since."""
+    """A command that sets the autopilot configuration. With `modify_index`, it is a compare-and-set."""
 
     autopilot: Autopilot
     modify_index: Unsigned | None = None
@@ -89,7 +91,7 @@ class Get(Query[Cluster], frozen=True, tag="Operator.AutopilotGetConfiguration")
 
 
 class _Json(msgspec.Struct, frozen=True, rename="pascal"):
-    """In Consul's JSON. There are no zones and no upgrades by themselves: who wants them is told so."""
+    """The autopilot configuration in Consul's JSON. Redundancy zones and upgrade tags are refused."""
 
     cleanup_dead_servers: bool = True
     last_contact_threshold: str = "200ms"

@@ -1,7 +1,7 @@
-"""The hash of a service as its agent shows it, by which it is watched (`/v1/agent/service/ID?hash=`).
+"""The content hash of a local service, for hash-based blocking queries (`/v1/agent/service/ID?hash=`).
 
-It is the same number that Consul tells: that of the fields of its Go struct, in which the order of fields and
-of what is in maps does not count. (Only a proxy's is another one.)
+The hash equals Consul's, except for proxies. Consul hashes the fields of its Go struct, independent of the
+order of fields and map entries.
 
 Source: Consul, agent/agent_endpoint.go; github.com/mitchellh/hashstructure (version 1).
 """
@@ -17,7 +17,7 @@ WORD = 2**64 - 1
 
 
 def content_hash(shown: Mapping[str, Any]) -> str:
-    """`shown` is the service in JSON."""
+    """Return the hexadecimal content hash of a service, given its JSON object `shown`."""
     native = (shown.get("Connect") or {}).get("Native")
     addresses = shown.get("TaggedAddresses") or {}
     fields = {
@@ -30,7 +30,7 @@ def content_hash(shown: Mapping[str, Any]) -> str:
         "TaggedAddresses": {name: _Struct("ServiceAddress", one) for name, one in addresses.items()},
         "Weights": _Struct("AgentWeights", shown["Weights"]),
         "EnableTagOverride": shown["EnableTagOverride"],
-        # What is not there counts as the number 0.
+        # A nil pointer hashes as the number 0.
         "Connect": _Struct("AgentServiceConnect", {"Native": True, "SidecarService": 0}) if native else 0,
         "Proxy": json.dumps(shown["Proxy"], sort_keys=True) if shown.get("Proxy") else 0,
     }
@@ -75,7 +75,7 @@ def _pair(first: int, second: int) -> int:
 
 
 def _fnv(data: bytes) -> int:
-    """FNV-1 of 64 bits."""
+    """Return the 64-bit FNV-1 hash of `data`."""
     hashed = 0xCBF29CE484222325
     for byte in data:
         hashed = (hashed * 0x100000001B3 & WORD) ^ byte

@@ -1,15 +1,15 @@
-"""/v1/coordinate/: where the nodes are, in a space in which distances are round trips.
+"""/v1/coordinate/: the nodes' network coordinates, whose distances estimate round-trip times.
 
-Each agent learns that by gossip (`impl.gossip.coordinates`), and tells the leader now and then. What follows
-from it is in `near`, and in `query`.
+Each agent computes its coordinate from gossip probes (`impl.gossip.coordinates`), and sends it to the leader
+periodically. `near` and `query` use the coordinates for sorting.
 
 Rules (Consul: agent/agent.go, sendCoordinate; agent/consul/coordinate_endpoint.go)
 ----------------------------------------------------------------------------------
-1. All agents together tell the leader 64 coordinates a second at most, however many they are.
-2. The leader writes down what has come, once a second: 128 at most, and the others next time. (Consul writes
-   5 times as many every 5 seconds, and drops the others.)
-3. A coordinate goes with its node, and is not kept before there is one.
-4. `/datacenters` is what the answering server knows of the servers in their own pool, and needs no leader.
+1. All agents together send the leader at most 64 updates a second, whatever the cluster's size.
+2. The leader replicates up to 128 pending updates once a second, and keeps the rest for the next batch.
+   (Consul writes 5 times as many every 5 seconds, and drops the rest.)
+3. A coordinate is removed with its node, and ignored if the node is not registered.
+4. `/datacenters` reports the responding server's view of the WAN pool, and needs no leader.
 """
 
 from __future__ import annotations
@@ -42,13 +42,13 @@ TOLD_A_SECOND = 64
 WRITE_NS = SECOND_NS
 WRITTEN_AT_ONCE = 128
 WAITING_MAX = 16 * WRITTEN_AT_ONCE
-"""Agents do not come near it, but anybody may tell of nodes."""
+"""The limit of pending updates. Agents stay far below it, but HTTP clients can send updates too."""
 
 log = logging.getLogger("agent.coordinate")
 
 
 class Write(Command[bool], frozen=True, tag="coordinates"):
-    """Where these nodes are, if there are such. Always true."""
+    """A command that stores the coordinates of registered nodes. Always returns True."""
 
     places: tuple[Place, ...]
 
@@ -69,7 +69,7 @@ catalog.REMOVED.append(_forget)
 
 
 class Tell(Order[bool], frozen=True, tag="Coordinate.Update"):
-    """A node is there: the leader will write it down. Always true."""
+    """A request that queues a coordinate update for the leader's next batch. Always returns True."""
 
     place: Place
 
@@ -98,7 +98,7 @@ class List(Query[list[Place]], frozen=True, tag="Coordinate.ListNodes"):
 
 
 class Datacenters(Inquiry[dict[str, list[Place]]], frozen=True, tag="Coordinate.ListDatacenters"):
-    """The servers of each."""
+    """A request for the WAN coordinates of all servers, by datacenter."""
 
     async def answer(self, server: Standing) -> dict[str, list[Place]]:
         return {
@@ -107,11 +107,11 @@ class Datacenters(Inquiry[dict[str, list[Place]]], frozen=True, tag="Coordinate.
         }
 
 
-# --- Agents and their leader
+# --- Sending and replicating updates
 
 
 async def keep_telling(agent: Agent, ports: Ports) -> None:
-    """For as long as an agent runs: tell the leader where it is."""
+    """Send this agent's coordinate to the leader periodically, until cancelled."""
     config = agent.config
     while not config.disable_coordinates:
         pause_ns = max(TELL_NS_MIN, len(agent.members()) * SECOND_NS // TOLD_A_SECOND)
@@ -124,9 +124,9 @@ async def keep_telling(agent: Agent, ports: Ports) -> None:
 
 
 async def write_places(leader: Leader) -> None:
-    """What the agents tell."""
+    """Replicate the pending coordinate updates in batches. This is a leader duty."""
     told = leader.places
-    told.clear()  # of an earlier leadership
+    told.clear()  # drop the updates of an earlier term
     while True:
         await leader.clock.sleep(WRITE_NS)
         some = [told.pop(node) for node in list(islice(told, WRITTEN_AT_ONCE))]
@@ -174,7 +174,7 @@ async def _node(exchange: Exchange) -> Response:
 
 
 def _wants_any(exchange: Exchange) -> bool:
-    """There are no network segments: all nodes are in the one without a name."""
+    """Return whether the request is for the default network segment, which is the only one."""
     return not exchange.parameters.get("segment")
 
 
@@ -187,7 +187,7 @@ async def _update(exchange: Exchange) -> Response:
 
 
 def _route(method: str, handler: Callable[[Exchange], Awaitable[Response]]) -> Route:
-    """Unless the agent is told to have no coordinates."""
+    """Return a route that responds with 401 if coordinates are disabled."""
 
     async def handle(exchange: Exchange) -> Response:
         if exchange.agent.config.disable_coordinates:

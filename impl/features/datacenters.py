@@ -9,7 +9,7 @@ from splitbrain.impl.requests import Inquiry, Standing
 
 
 class Datacenters(Inquiry[list[str]], frozen=True, tag="Catalog.ListDatacenters"):
-    """Of the server that answers, which is itself in the first."""
+    """A request for all known datacenters: the responding server's own first, then the rest by distance."""
 
     async def answer(self, server: Standing) -> list[str]:
         return [server.identity().datacenter, *server.datacenters()]

@@ -1,4 +1,4 @@
-"""How far the datacenters are, by the coordinates of their servers in a gossip pool.
+"""Estimates the distances to other datacenters from their servers' gossip coordinates.
 
 Source: Consul, agent/router/router.go (GetDatacentersByDistance, GetDatacenterMaps).
 """
@@ -12,18 +12,19 @@ from splitbrain.impl.gossip import Coordinate, Gossip
 
 
 def servers(gossip: Gossip) -> dict[str, dict[str, Coordinate | None]]:
-    """Those that have not left, by datacenter and node: where each is, as far as this agent knows."""
+    """Return the coordinate of each server that has not left, by datacenter and node; None if it is
+    unknown."""
     found: dict[str, dict[str, Coordinate | None]] = {}
     for member in gossip.members():
         datacenter = member.tags.get("dc", "")
         if member.status != "left" and server_info(member, datacenter) is not None:
-            node = member.name.removesuffix(f".{datacenter}")  # which it has in the pool of all datacenters
+            node = member.name.removesuffix(f".{datacenter}")  # WAN names have this suffix
             found.setdefault(datacenter, {})[node] = gossip.coordinate_of(member.name)
     return found
 
 
 def nearest(gossip: Gossip, datacenter: str) -> list[str]:
-    """All others, the nearest first: by the median round trip to their servers, and then by name."""
+    """Return the other datacenters, sorted by the median round-trip time to their servers, then by name."""
     here, away = gossip.coordinate, {}
     for name, places in servers(gossip).items():
         if name != datacenter:

@@ -1,13 +1,13 @@
-"""/v1/event/: word to all agents that something has happened.
+"""/v1/event/: user events, which are broadcast to all agents.
 
-Gossip carries it, so it needs no leader, and nobody knows who has heard it.
+Gossip carries them, so they need no leader, and their delivery is not acknowledged.
 
 Rules (Consul: agent/user_event.go, agent/event_endpoint.go)
 ------------------------------------------------------------
-1. An event reaches every agent that gossip reaches, once, and events in any order.
-2. An agent keeps the last of those that are meant for it: by its node's name, and by its services and their
-   tags.
-3. A list's index is made of the id of its last event. It does not grow: who asks with it waits for any other.
+1. An event reaches every agent that gossip reaches, once. Events arrive in any order.
+2. An agent keeps the most recent events whose filters match its node name, services and tags.
+3. A list's index is derived from the id of its last event. It is not monotonic: a blocking query waits for
+   any different index.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ from splitbrain.impl.records import Event
 from splitbrain.impl.requests import Code, Inquiry, RequestFailed, Standing, wait_ns
 
 PREFIX = "consul:event:"
-"""Of their names in the gossip pool, where Consul has events of its own."""
+"""The prefix of user events' names in the gossip pool, which Consul also uses for internal events."""
 
 KEPT = 256
 PAYLOAD_BYTES_MAX = 64 * 1024
-"""Gossip takes far less, and says so in its own words."""
+"""The limit for the HTTP body. Gossip's own limit is much lower, and has its own error message."""
 
 log = logging.getLogger("agent.events")
 
@@ -49,24 +49,24 @@ _decode = msgspec.msgpack.Decoder(Event).decode
 
 
 class Heard:
-    """The events that an agent has heard, the last one at the end."""
+    """The ring buffer of the user events that an agent has received, oldest first."""
 
     def __init__(self, node: str, local: LocalState) -> None:
         self._node = node
         self._local = local
         self._events: deque[tuple[int, Event]] = deque(maxlen=KEPT)
-        """Each with its time on Lamport's clock."""
+        """The events, each with its Lamport time."""
         self._changed = asyncio.Event()
-        """Set, and replaced, with each."""
+        """An asyncio event that is set and replaced whenever a user event is stored."""
 
     def hear(self, told: gossip.UserEvent) -> None:
-        """Of any kind, and from anybody."""
+        """Store a gossip event if it is a valid, new user event whose filters match this agent."""
         if not told.name.startswith(PREFIX):
             return
         try:
             event = _decode(told.payload)
-            UUID(event.id)  # lists have an index made of it
-            if told.name != PREFIX + event.name:  # which is what its sender was allowed to fire
+            UUID(event.id)  # `list_index` needs a UUID
+            if told.name != PREFIX + event.name:  # ACLs authorized only the outer name
                 raise ValueError(f"it calls itself {event.name!r}")
             if not self._is_meant(event):
                 return
@@ -80,7 +80,7 @@ class Heard:
             self._changed = asyncio.Event()
 
     def _is_meant(self, event: Event) -> bool:
-        """Raises ValueError if a pattern is none."""
+        """Return whether an event's filters match this agent. Raises ValueError for an invalid pattern."""
         if event.node and not pattern(event.node)(self._node):
             return False
         if not event.service:
@@ -91,13 +91,13 @@ class Heard:
         )
 
     def named(self, name: str) -> list[tuple[int, Event]]:
-        """Those of that name; of any, if it is empty."""
+        """Return the events with this name, or all events if `name` is empty."""
         return [one for one in self._events if name in ("", one[1].name)]
 
     async def others(
         self, name: str, index: int, timeout_ns: int, visible: Callable[[str], bool] = lambda name: True
     ) -> None:
-        """Return when the list of events with visible names has another index, or after so long."""
+        """Wait until the index of the visible events differs from `index`, for at most `timeout_ns`."""
         try:
             async with asyncio.timeout(timeout_ns / 1e9):
                 while list_index([one for one in self.named(name) if visible(one[1].name)]) == index:
@@ -107,7 +107,7 @@ class Heard:
 
 
 def list_index(events: list[tuple[int, Event]]) -> int:
-    """Both halves of the last one's id, one on the other."""
+    """Return the index of an event list: the XOR of the two halves of the last event's id."""
     if not events:
         return 1
     id_ = UUID(events[-1][1].id).int
@@ -115,7 +115,7 @@ def list_index(events: list[tuple[int, Event]]) -> int:
 
 
 class Fire(Inquiry[bool], frozen=True, tag="Internal.EventFire"):
-    """Any server does: gossip does the rest. Always true."""
+    """A request to broadcast a user event, which any server can handle. Always returns True."""
 
     name: str
     event: bytes
@@ -152,7 +152,8 @@ async def _fire(exchange: Exchange) -> Response:
     event = Event(exchange.agent.new_id(), name, payload, **patterns, version=VERSION)
     try:
         await exchange.ask(Fire(name, msgspec.msgpack.encode(event)), at_once=True)
-    except RequestFailed as error:  # Consul says no more of it, and 500 of a token that nobody knows
+    # Like Consul, omit the details of a denial, and return 500 for an unknown token.
+    except RequestFailed as error:
         if error.code is not Code.DENIED:
             raise
         if "Permission denied" in str(error):

@@ -1,4 +1,4 @@
-"""What a feature may consist of."""
+"""`Feature`, which lists the parts of one API, and the interface for leader duties."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from splitbrain.impl.state import Command, Query, Schema, Store
 Result = TypeVar("Result")
 
 AT_A_TIME = 64
-"""Of what a duty changes or looks at: others should not wait for all of it."""
+"""How many items a duty processes before it yields to the event loop."""
 
 
 class Leader(Protocol):
-    """What a duty may do. It ends with the leadership, in the middle of whatever it does."""
+    """The leader's interface for duties. A duty is cancelled, at any `await`, when leadership ends."""
 
     clock: Clock
 
@@ -32,29 +32,30 @@ class Leader(Protocol):
 
     @property
     def signs(self) -> dict[str, int]:
-        """When somebody gave the last sign of life, by their names: what no log has (`Driver.signs`)."""
+        """When each session with a TTL was last renewed, by id. It is not replicated (`Driver.signs`)."""
         ...
 
     @property
     def places(self) -> dict[str, Place]:
-        """Where nodes have said that they are, which the log is to have (`Driver.places`)."""
+        """The coordinate updates that are waiting to be replicated, by node name (`Driver.places`)."""
         ...
 
     def members(self) -> Sequence[Member]:
-        """Those of the gossip pool."""
+        """Return the members of the LAN pool."""
         ...
 
     async def members_change(self, timeout_ns: int) -> None:
-        """Return when gossip tells of a change, or after so long."""
+        """Wait until the LAN pool's members change, for at most `timeout_ns`."""
         ...
 
     async def apply(self, command: Command[Result]) -> Result:
-        """Change the state. Where it raises, the duty begins anew if this server leads on."""
+        """Replicate a command and return its result. If this raises, the duty restarts while leadership
+        lasts."""
         ...
 
 
 async def apply_all(leader: Leader, commands: Sequence[Command[Result]]) -> list[Result]:
-    """`apply` them, a few side by side; returns their results, in the same order."""
+    """Apply commands in concurrent batches, and return their results in the same order."""
     results: list[Result] = []
     for start in range(0, len(commands), AT_A_TIME):
         some = commands[start : start + AT_A_TIME]
@@ -66,12 +67,12 @@ Duty = Callable[[Leader], Awaitable[None]]
 
 
 class Feature(NamedTuple):
-    """Any of these, and each may be left out."""
+    """The tables, requests, routes and leader duties of one API. Every part is optional."""
 
     tables: tuple[Schema[Any], ...] = ()
     queries: tuple[type[Query[Any] | Inquiry[Any] | Order[Any]], ...] = ()
     commands: tuple[type[Command[Any]], ...] = ()
     routes: Mapping[str, Route] = {}
-    """By their paths. One that ends in "/" takes all that is below it."""
+    """The HTTP routes by path. A path that ends in "/" matches everything below it."""
     duties: tuple[Duty, ...] = ()
-    """What the leader does, for as long as it leads."""
+    """The background tasks that run on the leader for as long as it leads."""

@@ -1,4 +1,4 @@
-"""/v1/health/: which nodes and services are well.
+"""/v1/health/: the health checks of nodes and services.
 
 Source: Consul, agent/health_endpoint.go.
 """
@@ -21,7 +21,7 @@ STATES = ("any", catalog.PASSING, catalog.WARNING, catalog.CRITICAL)
 
 
 class InState(Query[list[Check]], frozen=True, tag="Health.ChecksInState"):
-    """All checks that are so."""
+    """A query for all checks with a status, or for every check if `state` is "any"."""
 
     state: str
 
@@ -37,7 +37,7 @@ async def _node(exchange: Exchange) -> Response:
 
 
 async def _checks(exchange: Exchange) -> Response:
-    """Those of a service, on all nodes."""
+    """List the checks of a service on all nodes."""
     reply = await exchange.ask(catalog.Instances(catalog.named(exchange, "service")))
     instances = await catalog.wanted_instances(exchange, reply.result)
     own = [check for one in instances for check in one.checks if check.service_id]
@@ -87,7 +87,7 @@ def _only_passing(exchange: Exchange) -> bool:
 
 
 def is_passing(instance: Instance) -> bool:
-    """Nothing is wrong with it, nor with its node."""
+    """Return whether all checks of an instance and of its node are passing."""
     return all(check.status == catalog.PASSING for check in instance.checks)
 
 

@@ -1,8 +1,8 @@
-"""Whether rows that come from outside make one state: each command counts on it, and one that finds something
-else ends every server, at each start again.
+"""Checks the referential integrity of a snapshot that a client restores.
 
-A row of an index says by what another row is found. Whoever takes that one out takes it out as well, and so
-it has to be there; one that leads nowhere does no harm.
+Commands assume a consistent state. One that finds it broken crashes every server, and again at each restart.
+
+Removing a row also removes its secondary index rows, so those must exist. A dangling index row is harmless.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from splitbrain.impl.features.query import rows as query
 from splitbrain.impl.state import Schema
 
 Rows = Mapping[str, Mapping[str, Any]]
-"""By their tables' names and their own keys."""
+"""The rows of a state, by table name and then by key."""
 
 RowsOf = Callable[[Schema[Any]], Mapping[str, Any]]
 ExpectedIndexes = Iterator[tuple[Schema[Any], list[Any]]]
@@ -27,7 +27,7 @@ MORE_INDEXES: list[Callable[[RowsOf], ExpectedIndexes]] = []
 
 
 def contradiction(rows: Rows) -> str:
-    """Which rows are at odds with the others; or nothing."""
+    """Return a description of the first inconsistency among `rows`, or "" if there is none."""
 
     def all_of(schema: Schema[Any]) -> Mapping[str, Any]:
         return rows.get(schema.name, {})
@@ -46,7 +46,7 @@ def contradiction(rows: Rows) -> str:
 
 
 def _indexes(all_of: RowsOf) -> ExpectedIndexes:
-    """What each index has to have."""
+    """Yield each index table with the rows that it must contain."""
     nodes = all_of(catalog.NODES).values()
     yield catalog.NODE_IDS, [Named(one.id, one.name.lower()) for one in nodes if one.id]
     yield (

@@ -1,10 +1,10 @@
-"""/v1/operator/keyring: the keys with which gossip is encrypted, listed and exchanged everywhere at once.
+"""/v1/operator/keyring: lists and rotates the gossip encryption keys in all pools at once.
 
 Rules (Consul: agent/operator_endpoint.go, agent/consul/internal_endpoint.go)
 ----------------------------------------------------------------------------
-1. A server asks all members of its pools, and one server of each other datacenter asks those of its own.
-2. It has succeeded if each member says so. If one is silent or fails, the answer names it: then the same is
-   asked again, which does no harm to the others.
+1. A server queries all members of its pools. One server in each other datacenter queries its LAN pool.
+2. The operation succeeds only if every member confirms it. Otherwise the error reports the members that
+   failed, or how many responded. The operation is idempotent, so the client can repeat it.
 """
 
 from __future__ import annotations
@@ -27,32 +27,32 @@ RELAY_FACTOR_MAX = 5
 
 
 class Ring(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename="pascal"):
-    """What the members of one pool said."""
+    """The combined responses of one pool's members to a keyring operation."""
 
     wan: bool = msgspec.field(name="WAN")
     datacenter: str
     segment: str
-    """Consul Enterprise has pools for parts of a datacenter."""
+    """The network segment. Always empty: segments are a Consul Enterprise feature."""
     messages: dict[str, str] = {}
-    """By the members' names."""
+    """The members' error and status messages, by member name."""
     keys: dict[str, int]
-    """On how many members each is."""
+    """The number of members that have each key installed."""
     primary_keys: dict[str, int]
     num_nodes: int
     error: str = ""
 
 
 class KeyringOperation(Inquiry[list[Ring]], frozen=True, tag="Internal.KeyringOperation"):
-    """Any server does it."""
+    """A request to list, install, use or remove a gossip key, which any server can handle."""
 
     question: str
-    """`keys.LIST`, or one of `keys.CHANGES`."""
+    """The operation: `keys.LIST`, or one of `keys.CHANGES`."""
     key: bytes = b""
     relay_factor: Annotated[int, msgspec.Meta(ge=0, le=RELAY_FACTOR_MAX)] = 0
     here_only: bool = False
-    """In the LAN pool of the datacenter that is asked."""
+    """Whether to query only the LAN pool of the receiving datacenter."""
     options: Options = DEFAULT
-    """Of whoever asks: the other datacenters want to know, too."""
+    """The caller's options, with the token that the other datacenters need to authorize the operation."""
 
     @property
     def has_effect(self) -> bool:
@@ -107,7 +107,7 @@ class KeyringOperation(Inquiry[list[Ring]], frozen=True, tag="Internal.KeyringOp
         try:
             return (await server.request(there, options)).result
         except RequestFailed as error:
-            if self.has_effect:  # the error may promise no effect, but the pools here were asked
+            if self.has_effect:  # the error may imply no effect, but the local pools were changed
                 text = f"{datacenter}: {error}; other datacenters may have made the change"
                 raise RequestFailed(text, Code.UNKNOWN) from error
             if error.is_rate_limited:  # a retry would ask all the other pools again
@@ -116,7 +116,7 @@ class KeyringOperation(Inquiry[list[Ring]], frozen=True, tag="Internal.KeyringOp
 
 
 def _complaint(rings: list[Ring]) -> str:
-    """In the words and the layout of Consul, and of go-multierror; empty if there is none."""
+    """Format the pools' errors as Consul does (go-multierror), or return "" if there are none."""
     errors = []
     for ring in rings:
         if ring.error:

@@ -1,30 +1,30 @@
-"""/v1/kv/: keys and their values, with the indexes that Consul's blocking queries go by.
+"""/v1/kv/: the key/value store, with the indexes that Consul's blocking queries use.
 
-Every pair remembers the log index that created it and the one that last changed it. A query's index says how
-new its answer is, and clients wait for it to rise:
+Every pair records the log index that created it and the one that last changed it. A query's index says how
+recent its result is, and clients block until it rises. The index is:
 
-- of an existing key: its ModifyIndex;
-- of a missing key: the newest index of any change or removal in the whole store;
-- of a prefix: the highest ModifyIndex and removal in it, or as for a missing key if there is neither;
-- of the empty prefix: as for a missing key.
+- for an existing key: its ModifyIndex;
+- for a missing key: the latest index of any change or deletion in the whole store;
+- for a prefix: the latest change or deletion under it, or as for a missing key if there is neither;
+- for the empty prefix: as for a missing key.
 
-Removals count through tombstones (the graveyard): without them, removing the newest key of a prefix would
-make the prefix's index fall, and those who wait for it to rise would miss the removal. Tombstones are
-reaped after a while, and then the index may fall; clients start over when they see that. Removing a tree
-leaves one tombstone with the prefix's name in place of all in it (Consul keeps those too, whereby the index
-of a smaller prefix can fall back to them); removing everything leaves none. Index 0 means that there never
-was anything; HTTP says 1 instead, for a client's 0 means not to wait.
+Deletions leave tombstones. Without them, deleting the newest key under a prefix would lower the prefix's
+index, and blocking queries would miss the deletion. Tombstones are reaped after a while, and then the index
+may fall; clients start over when they see that. Deleting a tree replaces all tombstones under it with one for
+the prefix. (Consul keeps them, so the index of a longer prefix can fall back to them.) Deleting everything
+leaves none. Index 0 means that nothing was ever written; HTTP reports 1 instead, because a client's 0 means
+"do not block".
 
-Writing the value and flags that are already there changes nothing and raises no index.
+Writing the same value and flags again changes nothing and raises no index.
 
-Keys are text. (Consul takes any bytes; through its JSON only UTF-8 comes out whole.) Values are any bytes.
-Flags and indexes are unsigned 64-bit integers.
+Keys are text. (Consul accepts any bytes, but its JSON preserves only UTF-8.) Values are any bytes. Flags and
+indexes are unsigned 64-bit integers.
 
-A key is locked by a session, and free again when it says so or when the session ends (`sessions`). Whoever
-writes without a session is not kept from it: locks are for those who agree on them.
+A session can lock a key until it releases the key or ends (`sessions`). Locks are advisory: they do not
+prevent ordinary writes.
 
-Deviation: a number that is none is answered with 400 where Consul says 500, for 500 means that a write may
-have happened.
+Deviation: an invalid number gets status 400 where Consul returns 500, because 500 means that a write may have
+happened.
 
 Source: Consul, agent/kvs_endpoint.go; agent/consul/state/kvs.go, graveyard.go and tombstone_gc.go.
 """
@@ -50,7 +50,7 @@ TOMBSTONE_GRANULARITY_NS = 30 * SECOND_NS
 
 
 class Pair(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A key and what belongs to it."""
+    """A key with its value, flags, indexes and lock."""
 
     key: str
     value: bytes
@@ -58,20 +58,20 @@ class Pair(msgspec.Struct, frozen=True, array_like=True, gc=False):
     create_index: int
     modify_index: int
     lock_index: int = 0
-    """How often the key was locked."""
+    """How many times the key has been locked."""
     session: str | None = None
     """The session that holds the lock."""
 
 
 class Tombstone(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The key, or the prefix of a removed tree, and the index of its last removal."""
+    """The record of a deleted key or tree, with the index of its last deletion."""
 
     key: str
     index: int
 
 
 class Lock(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """That the session holds the key, to be found by the session."""
+    """An index row that finds a locked key by the session that holds it."""
 
     session: str
     key: str
@@ -86,14 +86,14 @@ TOMBSTONES = Schema("tombstones", Tombstone, attrgetter("key"), watched=False)
 
 
 def get(store: Store, key: str) -> tuple[int, Pair | None]:
-    """The query's index, and the pair if there is one."""
+    """Return the query index and the pair for `key`, or None as the pair if the key does not exist."""
     pairs = store[PAIRS]
     pair = pairs.get(key)
     return (pairs.index, None) if pair is None else (pair.modify_index, pair)
 
 
 def get_tree(store: Store, prefix: str) -> tuple[int, list[Pair]]:
-    """The query's index, and the pairs whose keys begin with `prefix`, sorted."""
+    """Return the query index and the pairs whose keys start with `prefix`, sorted."""
     pairs = store[PAIRS].under(prefix)
     if not prefix:
         return store[PAIRS].index, pairs
@@ -103,9 +103,9 @@ def get_tree(store: Store, prefix: str) -> tuple[int, list[Pair]]:
 
 
 def keys(store: Store, prefix: str, separator: str = "") -> tuple[int, list[str]]:
-    """The query's index, and the keys that begin with `prefix`, sorted.
+    """Return the query index and the keys that start with `prefix`, sorted.
 
-    With a separator, each key is given only up to the first one behind the prefix, and once.
+    With a separator, the keys are truncated as in `shortened`.
     """
     if not prefix:
         return store[PAIRS].index, shortened(store[PAIRS].keys(), prefix, separator)
@@ -114,7 +114,7 @@ def keys(store: Store, prefix: str, separator: str = "") -> tuple[int, list[str]
 
 
 def shortened(keys: list[str], prefix: str, separator: str) -> list[str]:
-    """Likewise, of these."""
+    """Cut each key after the first separator that follows `prefix`, and drop duplicates."""
     if not separator:
         return keys
     short: dict[str, None] = {}
@@ -125,7 +125,7 @@ def shortened(keys: list[str], prefix: str, separator: str) -> list[str]:
 
 
 class Get(Query[Pair | None], frozen=True, tag="KVS.Get"):
-    """The pair of a key."""
+    """A query for one key's pair."""
 
     key: str
 
@@ -134,7 +134,7 @@ class Get(Query[Pair | None], frozen=True, tag="KVS.Get"):
 
 
 class List(Query[list[Pair]], frozen=True, tag="KVS.List"):
-    """All pairs under a prefix."""
+    """A query for all pairs under a prefix."""
 
     prefix: str
 
@@ -143,7 +143,7 @@ class List(Query[list[Pair]], frozen=True, tag="KVS.List"):
 
 
 class ListKeys(Query[list[str]], frozen=True, tag="KVS.ListKeys"):
-    """All keys under a prefix, each up to the first separator behind it."""
+    """A query for all keys under a prefix, each cut after the first separator that follows the prefix."""
 
     prefix: str
     separator: str = ""
@@ -156,7 +156,7 @@ class ListKeys(Query[list[str]], frozen=True, tag="KVS.ListKeys"):
 
 
 def put(store: Store, index: int, key: str, value: bytes, flags: int) -> Pair:
-    """Create or overwrite; a locked key stays locked. Returns what is there now."""
+    """Create or overwrite a key, and return the stored pair. A locked key stays locked."""
     pairs = store[PAIRS]
     pair = pairs.get(key)
     if pair is None:
@@ -170,7 +170,7 @@ def put(store: Store, index: int, key: str, value: bytes, flags: int) -> Pair:
 
 
 class Set(Command[bool], frozen=True, tag="set"):
-    """Create or overwrite; a locked key stays locked. Always true."""
+    """A command that creates or overwrites a key. A locked key stays locked. Always returns True."""
 
     key: str
     value: bytes
@@ -182,7 +182,10 @@ class Set(Command[bool], frozen=True, tag="set"):
 
 
 class CompareAndSet(Command[bool], frozen=True, tag="cas"):
-    """Set if the key's ModifyIndex is `modify_index`; with 0, if there is no such key. True if it was set."""
+    """A command that sets a key if its ModifyIndex is `modify_index`, where 0 means that it must not exist.
+
+    Returns whether the key was set.
+    """
 
     key: str
     value: bytes
@@ -197,7 +200,7 @@ class CompareAndSet(Command[bool], frozen=True, tag="cas"):
 
 
 class Delete(Command[bool], frozen=True, tag="delete"):
-    """Remove the key if it is there. Always true."""
+    """A command that deletes a key, if it exists. Always returns True."""
 
     key: str
 
@@ -211,7 +214,10 @@ class Delete(Command[bool], frozen=True, tag="delete"):
 
 
 class CompareAndDelete(Command[bool], frozen=True, tag="delete-cas"):
-    """Remove the key if its ModifyIndex is `modify_index`. True if it is gone, even if it never was."""
+    """A command that deletes a key if its ModifyIndex is `modify_index`.
+
+    Returns whether the key is absent afterwards, even if it never existed.
+    """
 
     key: str
     modify_index: Unsigned
@@ -224,7 +230,7 @@ class CompareAndDelete(Command[bool], frozen=True, tag="delete-cas"):
 
 
 class DeleteTree(Command[bool], frozen=True, tag="delete-tree"):
-    """Remove all keys that begin with `prefix`; an empty one begins them all. Always true."""
+    """A command that deletes all keys that start with `prefix`, which may be empty. Always returns True."""
 
     prefix: str
 
@@ -240,8 +246,11 @@ class DeleteTree(Command[bool], frozen=True, tag="delete-tree"):
 
 
 class Acquire(Command[bool | str], frozen=True, tag="lock"):
-    """Lock the key for the session, and set it. False if another one has it, or if it has to wait; a text if
-    there is no such session."""
+    """A command that locks a key for a session and sets its value.
+
+    Returns False if another session holds the key or a lock delay applies, and an error message if the
+    session does not exist.
+    """
 
     key: str
     value: bytes
@@ -270,7 +279,7 @@ class Acquire(Command[bool | str], frozen=True, tag="lock"):
 
 
 class Release(Command[bool | str], frozen=True, tag="unlock"):
-    """Set the key, and free it. False if the session does not hold it."""
+    """A command that sets a key and unlocks it. Returns False if the session does not hold the lock."""
 
     key: str
     value: bytes
@@ -295,7 +304,7 @@ def _forget_lock(store: Store, index: int, pair: Pair) -> None:
 
 
 def _free(store: Store, index: int, session: sessions.Session) -> list[str]:
-    """What it has locked, now that it has ended."""
+    """Release or delete the keys that an ended session had locked, and return them."""
     keys = [lock.key for lock in store[LOCKS].under(f"{session.id}\0")]
     for key in keys:
         pair = store[PAIRS].get(key)
@@ -311,7 +320,7 @@ sessions.ENDED.append(_free)
 
 
 class ReapTombstones(Command[bool], frozen=True, tag="reap-tombstones"):
-    """Forget deletions up to `index`. Always true."""
+    """A command that removes the tombstones up to `index`. Always returns True."""
 
     index: Unsigned
 
@@ -324,7 +333,7 @@ class ReapTombstones(Command[bool], frozen=True, tag="reap-tombstones"):
 
 
 async def reap_tombstones(leader: Leader) -> None:
-    """Forget removals that everyone who waits for them has seen by now."""
+    """Keep removing tombstones that are old enough for every blocking query to have seen them."""
     noted: deque[tuple[int, int]] = deque()
     while True:
         await leader.clock.sleep(TOMBSTONE_GRANULARITY_NS)
@@ -341,7 +350,7 @@ async def reap_tombstones(leader: Leader) -> None:
 
 RAW_HEADERS: tuple[Header, ...] = (
     (b"content-type", b"text/plain"),
-    # A browser must not take a value for a page and run it.
+    # A browser must not render a value as a page and run its scripts.
     (b"x-content-type-options", b"nosniff"),
     (b"content-security-policy", b"sandbox"),
 )
@@ -354,14 +363,14 @@ class Entry(msgspec.Struct, frozen=True, rename="pascal", gc=False):
     key: str
     flags: int
     value: bytes | None
-    """In base64; null if it is empty."""
+    """The value, which JSON encodes in base64; None if it is empty."""
     create_index: int
     modify_index: int
     session: str | msgspec.UnsetType = msgspec.UNSET
 
 
 def entry(pair: Pair) -> Entry:
-    """The pair as Consul's JSON has it."""
+    """Convert a pair to Consul's JSON form."""
     return Entry(
         pair.lock_index,
         pair.key,
@@ -386,7 +395,7 @@ async def _handle(exchange: Exchange) -> Response:
 async def _get(exchange: Exchange, key: str) -> Response:
     parameters = exchange.parameters
     if "keys" in parameters:
-        # Consul misspelt it once and has understood both ever since.
+        # Consul once misspelled this parameter, and still accepts both spellings.
         separator = parameters.get("separator", parameters.get("seperator", ""))
         listed = await exchange.ask(ListKeys(key, separator))
         if not listed.result and key:
@@ -408,7 +417,7 @@ async def _get(exchange: Exchange, key: str) -> Response:
 
 
 async def _change(exchange: Exchange, key: str) -> Command[bool] | Command[bool | str]:
-    """What a PUT or DELETE wants."""
+    """Build the command for a PUT or DELETE request."""
     parameters = exchange.parameters
     if exchange.method == "DELETE":
         refuse_conflict(parameters, "recurse", "cas")
@@ -430,7 +439,7 @@ async def _change(exchange: Exchange, key: str) -> Command[bool] | Command[bool 
 
 
 def _number(parameters: Parameters, name: str) -> int:
-    """The parameter's value; 0 if it is not there."""
+    """Parse an unsigned query parameter, or return 0 if it is absent."""
     text = parameters.get(name)
     if text is None:
         return 0

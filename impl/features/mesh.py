@@ -1,10 +1,9 @@
-"""Service mesh, config entries and peering: this agent has none, and answers as Consul does without.
+"""Service mesh, config entries and peering: unsupported, and answered as by a Consul that has them disabled.
 
-With `connect.enabled` the cluster has a root certificate, since HashiCorp's tests of their clients ask for it
-before anything else. Nothing is signed with it: its key is forgotten at once.
+With `connect.enabled` the cluster has a root certificate, because HashiCorp's client tests request it before
+anything else. It signs nothing: its private key is discarded at once.
 
-What is asked for does not exist, and what does not exist can be deleted: clients that tidy up, or look
-whether there is anything, go on. What would change something says that it cannot.
+Reads find nothing and deletes succeed, so clients that list or clean up keep working. Other writes fail.
 
 Source: Consul, agent/config_endpoint.go, agent/consul/connect_ca_endpoint.go, agent/rpc/peering/service.go.
 """
@@ -36,7 +35,8 @@ NO_PEERING = "peering must be enabled to use this endpoint"
 
 
 class ConfigEntries(Query[list[Any]], frozen=True, tag="ConfigEntry.List"):
-    """There are none, and so a watch waits for its whole time."""
+    """A query for config entries. The result is always empty, so a blocking query waits until it times
+    out."""
 
     def answer(self, store: Store) -> tuple[int, list[Any]]:
         return 1, []
@@ -62,7 +62,7 @@ def _check(kind: str, status: int) -> None:
 
 
 class Root(msgspec.Struct, frozen=True):
-    """The one row."""
+    """The Connect CA's root certificate: the only row of `ROOTS`."""
 
     trust_domain: str
     pem: str
@@ -72,7 +72,7 @@ ROOTS = Schema("connect-ca-roots", Root, lambda row: "")
 
 
 class Begin(Command[bool], frozen=True, tag="connect-ca"):
-    """Have this root, unless there is one."""
+    """A command that stores the root certificate, unless one exists."""
 
     root: Root
 
@@ -83,15 +83,18 @@ class Begin(Command[bool], frozen=True, tag="connect-ca"):
 
 
 class Make(Order[bool], frozen=True, tag="ConnectCA.Make"):
-    """Have a root, unless there is one. The leader makes it: from anybody else it could be one to whose key
-    he has kept a copy. Always true."""
+    """A request to create the root certificate, unless one exists. Always returns True.
+
+    The leader generates it, because a caller that supplied one could keep its private key.
+    """
 
     trust_domain: Annotated[str, msgspec.Meta(max_length=255)]
 
     async def answer(self, server: Standing) -> bool:
         if server.driver.machine.store[ROOTS].get("") is not None:
             return True
-        from splitbrain.impl.tls.certificates import make_authority  # which hardly any agent needs
+        # Imported here, because few agents need it.
+        from splitbrain.impl.tls.certificates import make_authority
 
         pem, _ = make_authority("Consul CA Root Cert", ROOT_DAYS)
         done: bool = await server.driver.propose(encode_command(Begin(Root(self.trust_domain, pem.decode()))))

@@ -1,8 +1,7 @@
-"""/v1/agent/metrics: what the agent has counted and measured, as JSON and for Prometheus; and
-/v1/agent/monitor, its log as it goes on.
+"""/v1/agent/metrics, in JSON and in the Prometheus format, and /v1/agent/monitor, which streams the log.
 
-Figures have Consul's names where Consul has them, and no host's name in them, as with its `disable_hostname`.
-They count from the agent's start. (Consul's JSON tells of the last ten seconds.)
+Metrics have Consul's names where Consul has them, without the host name (as with its `disable_hostname`).
+They accumulate from the agent's start. (Consul's JSON covers the last ten seconds.)
 
 Source: Consul, agent/agent_endpoint.go; go-metrics, inmem_endpoint.go.
 """
@@ -23,7 +22,7 @@ from splitbrain.impl.telemetry.monitor import following
 from splitbrain.impl.telemetry.samples import Sample
 
 LABELS = {"api.http": ("method", "path")}
-"""The names of the labels that some samples have."""
+"""The label names of each sample that has labels."""
 
 LEVELS = {"TRACE": 5, "DEBUG": 10, "INFO": 20, "WARN": 30, "ERR": 40, "ERROR": 40}
 
@@ -35,7 +34,7 @@ class Figure(NamedTuple):
 
 
 def _runtime() -> dict[str, float]:
-    """Of the process."""
+    """Return the process's memory, task and garbage collection gauges, under Consul's names."""
     with open("/proc/self/statm", "rb") as statm:
         pages = int(statm.read().split()[1])
     return {
@@ -54,7 +53,7 @@ def _samples(exchange: Exchange) -> Iterator[Figure]:
 
 
 def _label(path: bytes) -> str:
-    """`/v1/kv/` is `v1_kv_`."""
+    """Convert a route's path to a label value: `/v1/kv/` becomes `v1_kv_`."""
     return path.decode("latin-1").removeprefix("/").replace("/", "_")
 
 
@@ -100,7 +99,10 @@ def _sample_json(figure: Figure) -> dict[str, Any]:
 
 
 def _prometheus(figures: list[tuple[str, Figure]]) -> bytes:
-    """https://prometheus.io/docs/instrumenting/exposition_formats/"""
+    """Format (type, metric) pairs as Prometheus text.
+
+    Source: https://prometheus.io/docs/instrumenting/exposition_formats/
+    """
     lines, before = [], ""
     for kind, (name, labels, value) in figures:
         name = re.sub(r"[^a-zA-Z0-9_:]", "_", name)
@@ -125,7 +127,7 @@ async def _monitor(exchange: Exchange) -> Response:
 
 
 async def _lines(exchange: Exchange, level: int, as_json: bool) -> AsyncIterator[bytes]:
-    """Until the client has gone."""
+    """Yield the agent's log lines at `level` and above, until the client disconnects."""
     with following(level, as_json) as follower:
         while True:
             yield (await exchange.while_there(follower.next())).encode(errors="backslashreplace")

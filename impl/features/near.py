@@ -1,6 +1,7 @@
-"""`?near=NODE`: lists that begin with what is nearest to a node, by its coordinate.
+"""`?near=NODE`: sorts results by their estimated round-trip time from a node.
 
-`coordinate` fills the table. A node that is not in it comes last, and if NODE is not, nothing is sorted.
+`coordinate` fills the table of coordinates. A node without one sorts last. If NODE has none, the order is
+unchanged.
 
 Source: Consul, agent/consul/rtt.go.
 """
@@ -18,14 +19,15 @@ from splitbrain.impl.state import Query, Schema, Store
 Item = TypeVar("Item")
 
 AT_A_TIME = 1000
-"""Of the nodes that a server is asked about: it takes it a millisecond."""
+"""How many nodes one `Distances` query covers. That takes a server about a millisecond."""
 
 
 PLACES = Schema("coordinates", Place, lambda place: place.node.lower())
 
 
 def distances(store: Store, near: str, nodes: Sequence[str]) -> list[float]:
-    """Of each, in seconds; nothing if nobody knows where the one is that they are to be near."""
+    """Return the distance in seconds from `near` to each node, or an empty list if `near` has no
+    coordinate."""
     here = store[PLACES].get(near.lower())
     if here is None:
         return []
@@ -39,7 +41,7 @@ def distances(store: Store, near: str, nodes: Sequence[str]) -> list[float]:
 
 
 class Distances(Query[list[float]], frozen=True, tag="Coordinate.Distances"):
-    """`distances`, with their index."""
+    """A query for the distances from the node `near` to each of `nodes`."""
 
     near: str
     nodes: tuple[str, ...]
@@ -51,13 +53,13 @@ class Distances(Query[list[float]], frozen=True, tag="Coordinate.Distances"):
 async def nearest_first(
     exchange: Exchange, items: Sequence[Item], node_of: Callable[[Item], str]
 ) -> Sequence[Item]:
-    """The items as the client wants them sorted. Raises RequestFailed or HttpError."""
+    """Sort items by their nodes' distance, if the request has `?near`. Raises RequestFailed or HttpError."""
     near = exchange.parameters.get("near") if b"near" in exchange.query else None
     if not near or len(items) < 2:
         return items
     if near == "_agent":
         if exchange.datacenter != exchange.agent.config.datacenter:
-            return items  # a node of that name there is somebody else
+            return items  # a node of the same name there is a different node
         near = exchange.agent.config.node_name
     nodes = tuple(dict.fromkeys(map(node_of, items)))
     away: dict[str, float] = {}

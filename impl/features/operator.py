@@ -1,7 +1,6 @@
-"""/v1/operator/: who is in the Raft cluster and how it is, taking a dead server out of it, and handing over
-leadership.
+"""/v1/operator/: the Raft peers and their health, removal of a dead peer, and leadership transfer.
 
-The leader does it itself: of these questions it alone knows the answer.
+The leader handles all of these, because only it tracks the followers' progress.
 
 Source: Consul, agent/operator_endpoint.go.
 """
@@ -22,13 +21,13 @@ from splitbrain.impl.requests import Code, Order, RequestFailed, Standing
 
 SECOND_NS = 1_000_000_000
 HEARD_NS = SECOND_NS // 2
-"""A follower with nothing to say is heard at its heartbeats alone."""
+"""The lower bound of the last-contact threshold, because an idle follower only responds to heartbeats."""
 ALIVE_NS = 2 * SECOND_NS
-"""Whom the leader has not heard for longer does not count as living."""
+"""How long a peer may go without contact with the leader and still count as alive."""
 
 
 class Peer(msgspec.Struct, frozen=True, rename={"id": "ID"}):
-    """A member of the Raft cluster, as Consul's JSON has it."""
+    """A member of the Raft cluster, in Consul's JSON."""
 
     id: str
     node: str = msgspec.field(name="Node")
@@ -36,14 +35,14 @@ class Peer(msgspec.Struct, frozen=True, rename={"id": "ID"}):
     leader: bool = msgspec.field(name="Leader")
     voter: bool = msgspec.field(name="Voter")
     last_index: int = msgspec.field(name="LastIndex")
-    """How far its log is known to be the leader's."""
+    """The highest index up to which the peer's log is known to match the leader's."""
     alive: bool = msgspec.field(name="Alive")
-    """Whether the leader hears it. (Consul does not say.)"""
+    """Whether the leader has had recent contact with the peer. Consul has no such field."""
     protocol: str = msgspec.field(name="ProtocolVersion", default="3")
 
 
 def peers_of(server: Standing) -> list[Peer]:
-    """As the leader sees them."""
+    """Return the Raft peers as the leader `server` sees them."""
     core, names = server.core, server.names()
     peers = []
     for one in core.configuration.servers:
@@ -69,11 +68,11 @@ class ListPeers(Order[list[Peer]], frozen=True, tag="Operator.RaftGetConfigurati
 
 
 class RemovePeer(Order[bool], frozen=True, tag="Operator.RaftRemovePeer"):
-    """Take a dead server out, by its id or its address."""
+    """A request to remove a dead server from the Raft configuration, by id or address."""
 
     peer: str
     by: str = "id"
-    """Or "address"."""
+    """The parameter that `peer` came from, "id" or "address", for error messages."""
 
     async def answer(self, server: Standing) -> bool:
         peers = peers_of(server)
@@ -99,7 +98,8 @@ class RemovePeer(Order[bool], frozen=True, tag="Operator.RaftRemovePeer"):
 
 
 class TransferLeader(Order[bool], frozen=True, tag="Operator.TransferLeader"):
-    """Have another server lead: this one, or whichever is most up to date. False if it did not take over."""
+    """A request to transfer leadership to `peer`, or to the most up-to-date voter. Returns whether it
+    worked."""
 
     peer: str | None = None
 
@@ -115,17 +115,17 @@ class TransferLeader(Order[bool], frozen=True, tag="Operator.TransferLeader"):
 
 
 class Health(msgspec.Struct, frozen=True):
-    """Of one server, as the leader sees it."""
+    """The health of one server, as the leader sees it."""
 
     peer: Peer
     silent_ns: int
-    """Since when the leader has not heard it."""
+    """The time since the leader's last contact with the server."""
     term: int
     healthy: bool
 
 
 def health_of(server: Standing) -> list[Health]:
-    """Of all of them, on the leader."""
+    """Return the health of every Raft peer. `server` must be the leader."""
     core, autopilot = server.core, cluster(server.driver.machine.store).autopilot
     found = []
     for peer in peers_of(server):
@@ -145,18 +145,18 @@ class ServerHealth(Order[list[Health]], frozen=True, tag="Operator.ServerHealth"
 
 
 def tolerance(servers: Sequence[Health]) -> int:
-    """How many more may fail."""
+    """Return how many more voters can fail without losing the quorum."""
     voters = [one for one in servers if one.peer.voter]
     return max(0, sum(one.healthy for one in voters) - (len(voters) // 2 + 1))
 
 
 def _builds(exchange: Exchange) -> dict[str, str]:
-    """The versions of the servers, by their ids."""
+    """Return each member's version, by node id."""
     return {one.tags.get("id", ""): one.tags.get("build", "") for one in exchange.agent.members()}
 
 
 async def _health(exchange: Exchange) -> Response:
-    """429 if a server is not healthy."""
+    """Return the servers' autopilot health, with status 429 if any is unhealthy."""
     servers, builds = (await exchange.ask(ServerHealth(), at_once=True)).result, _builds(exchange)
     shown = [
         {
@@ -180,7 +180,7 @@ async def _health(exchange: Exchange) -> Response:
 
 
 async def _state(exchange: Exchange) -> Response:
-    """The same, by the servers' ids."""
+    """Return the autopilot state, with the servers keyed by id."""
     servers, builds = (await exchange.ask(ServerHealth(), at_once=True)).result, _builds(exchange)
     shown = {
         one.peer.id: {

@@ -11,14 +11,14 @@ from splitbrain.impl.ports import Address
 
 @dataclass(frozen=True, slots=True)
 class ServerInfo:
-    """A server agent."""
+    """A server's identity and address, as advertised in its gossip tags."""
 
     id: str
     name: str
     address: Address
-    """Of its server port."""
+    """The address of the server port."""
     expect: int
-    """With how many servers it waits to bootstrap; 0: it does not."""
+    """The server's `bootstrap_expect`; 0 if it does not bootstrap."""
 
     @property
     def text(self) -> str:
@@ -26,7 +26,7 @@ class ServerInfo:
 
 
 def server_info(member: Member, datacenter: str) -> ServerInfo | None:
-    """The server that this member is; None if it is none of this datacenter, or its tags make no sense."""
+    """Parse a member's tags. Returns None if it is not a server of `datacenter`, or the tags are invalid."""
     tags = member.tags
     if tags.get("role") != "consul" or tags.get("dc") != datacenter or "id" not in tags:
         return None

@@ -1,9 +1,9 @@
-"""/v1/agent/service/ and /v1/agent/check/: what runs on the agent's node, and how it is.
+"""/v1/agent/service/ and /v1/agent/check/: the services and checks of the agent's own node.
 
-A program registers here, at the agent beside it; `impl.server.local` tells the catalog, and repairs it.
+An application registers with its local agent. `impl.server.local` then keeps the catalog in sync.
 
-Deviations: there is no service mesh. A proxy is registered like any other service, and gets no certificate;
-nobody gets a sidecar. Of checks there are those by HTTP, TCP, script and TTL. What is not there is refused.
+Deviations: there is no service mesh. A proxy is registered like any other service and gets no certificate,
+and sidecars are refused. Only HTTP, TCP, script and TTL checks are supported; other kinds are refused.
 
 Source: Consul, agent/agent_endpoint.go, agent/structs/check_type.go.
 """
@@ -38,17 +38,17 @@ READ, WRITE = Access.READ, Access.WRITE
 SECOND_NS = 1_000_000_000
 INTERVAL_NS_MIN = SECOND_NS
 DEREGISTER_NS_MIN = 60 * SECOND_NS
-"""A service that is critical stays for at least so long."""
+"""The lower bound of `DeregisterCriticalServiceAfter`."""
 
 MAINTENANCE = "maintenance"
 SEVERITY = {PASSING: 200, WARNING: 429, CRITICAL: 503, MAINTENANCE: 503}
-"""As HTTP tells it, where one service is asked for."""
+"""The HTTP status for each health status in /v1/agent/health/service/. A higher number is worse."""
 
 Duration = str | int
 
 
 class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
-    """A check as it is registered with an agent."""
+    """A check definition, from a request body or a configuration file."""
 
     id: str = ""
     check_id: str = ""
@@ -89,7 +89,7 @@ class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
     partition: str = ""
 
     def probe(self, id_: str, name: str, service_id: str, *, scripts: bool) -> Probe:
-        """Raises HttpError 400."""
+        """Convert the definition to a `Probe`, with `id_` and `name` as defaults. Raises HttpError 400."""
         others = (
             self.udp,
             self.grpc,
@@ -148,7 +148,7 @@ class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class GivenService(msgspec.Struct, frozen=True, rename="pascal"):
-    """A service as it is registered with an agent."""
+    """A service definition, from a request body or a configuration file."""
 
     id: str = ""
     name: str = ""
@@ -170,7 +170,7 @@ class GivenService(msgspec.Struct, frozen=True, rename="pascal"):
     partition: str = ""
 
     def service(self, node: str) -> Service:
-        """Raises HttpError 400."""
+        """Convert the definition to a `Service` on `node`. Raises HttpError 400 if it is invalid."""
         if not self.name:
             raise HttpError(400, "Missing service name")
         if self.weights.passing < 1:
@@ -203,16 +203,16 @@ class GivenService(msgspec.Struct, frozen=True, rename="pascal"):
             raise HttpError(400, str(error)) from None
 
     def _addresses(self) -> dict[str, catalog.GivenAddress]:
-        """By their kinds. The service's own is said where there is no other."""
+        """Return the tagged addresses, with the service's own IP address as the default for LAN and WAN."""
         try:
             version = ipaddress.ip_address(self.address).version
-        except ValueError:  # a name, or none
+        except ValueError:  # a host name, or empty
             return self.tagged_addresses
         own = catalog.GivenAddress(self.address, self.port)
         return {f"lan_ipv{version}": own, f"wan_ipv{version}": own, **self.tagged_addresses}
 
     def probes(self, *, scripts: bool) -> list[Probe]:
-        """Raises HttpError 400."""
+        """Return the checks embedded in the service definition. Raises HttpError 400 if one is invalid."""
         given = [one for one in (*self.checks, self.check) if one not in (None, GivenCheck())]
         id_ = self.id or self.name
         made = []
@@ -241,7 +241,10 @@ def _duration_ns(given: Duration) -> int:
 
 
 def define(config: AgentConfig, services: Sequence[Any], checks: Sequence[Any]) -> AgentConfig:
-    """Add what configuration files define. Raises ValueError, which says what is wrong with which of them."""
+    """Return `config` with the services and checks that the configuration files define.
+
+    Raises ValueError, which names the invalid definition.
+    """
     scripts = config.enable_local_script_checks
     made: dict[str, Service] = {}
     probes: list[Probe] = []
@@ -268,7 +271,7 @@ def define(config: AgentConfig, services: Sequence[Any], checks: Sequence[Any]) 
 
 @contextlib.contextmanager
 def _naming(key: str, number: int, given: Any) -> Iterator[None]:
-    """Say which of them is wrong."""
+    """Re-raise a validation error as a ValueError that names the definition."""
     try:
         yield
     except (HttpError, ValueError) as error:
@@ -295,14 +298,14 @@ async def _register(exchange: Exchange) -> Response:
 
 
 def _require_service(exchange: Exchange, authority: Authority, id_: str) -> None:
-    """It may be changed as it is, if it is there. Raises Denied."""
+    """Require write access to the local service with this id, if it exists. Raises Denied."""
     known = exchange.agent.local.services.get(id_)
     if known is not None:
         authority.require(WRITE, "service", known.name)
 
 
 def _require_check(exchange: Exchange, authority: Authority, id_: str) -> None:
-    """Likewise."""
+    """Require write access to the service or node of a local check, if the check exists. Raises Denied."""
     known = exchange.agent.local.checks.get(id_)
     if known is not None and known.service_name:
         authority.require(WRITE, "service", known.service_name)
@@ -311,7 +314,7 @@ def _require_check(exchange: Exchange, authority: Authority, id_: str) -> None:
 
 
 async def _done(exchange: Exchange) -> Response:
-    """What was changed is in the catalog by then, if it can be."""
+    """Wait briefly for the change to reach the catalog, then return status 200."""
     await exchange.agent.local.settled()
     return Response(200)
 
@@ -351,7 +354,7 @@ async def _services(exchange: Exchange) -> Response:
 
 
 async def _service(exchange: Exchange) -> Response:
-    """With `?hash=`, once it is another one, or has waited for that in vain."""
+    """Return a local service. With `?hash=`, block until its content hash differs or the wait time ends."""
     id_, known = parse_key(exchange.path), exchange.parameters.get("hash", "")
     options, limits = exchange.options, exchange.agent.config.http
     wait_ns = min(options.wait_ns or limits.default_wait_ns, limits.wait_ns_max)
@@ -487,7 +490,7 @@ async def _hear(exchange: Exchange, status: str, output: str) -> Response:
     return await _done(exchange)
 
 
-# --- How a service is
+# --- Local service health
 
 
 async def _health_by_id(exchange: Exchange) -> Response:
@@ -513,7 +516,8 @@ async def _health_by_name(exchange: Exchange) -> Response:
 
 
 def _health_told(exchange: Exchange, code: int, reason: str, shown: object) -> Response:
-    """With `?format=text`, in a word. Load balancers look at the code alone."""
+    """Build a health response: JSON, or just `reason` if text is requested. Load balancers use only the
+    code."""
     accepted = any(name == b"accept" and value.startswith(b"text/plain") for name, value in exchange.headers)
     why = (b"x-consul-reason", reason.encode())
     if exchange.parameters.get("format", "text" if accepted else "") == "text":

@@ -1,15 +1,15 @@
-"""/v1/session/: who may hold locks, and until when.
+"""/v1/session/: sessions, which hold locks on keys.
 
-A session is a node's, and ends with it: when it is destroyed, when a check that it rests on is critical or
-gone, or when its holder has not renewed it. The keys that it has locked (`kv`) are free then, or gone, and
-nobody locks them for a while: whoever held them may not have noticed.
+A session belongs to a node. It is invalidated when it is destroyed, when its node is removed, when one of its
+checks becomes critical or is removed, or when its TTL expires. Its keys (`kv`) are then released or deleted.
+They cannot be locked during the lock delay, because the old holder may not have noticed yet.
 
 Rules (Consul: agent/consul/state/session.go, agent/consul/session_ttl.go)
 --------------------------------------------------------------------------
-1. A session lives for at least its TTL after it was last renewed, and about twice as long at most. Renewals
-   are heard by the leader alone; a new one gives all sessions their time anew.
-2. A lock delay begins when the session ends, and again with a new leader: it may be longer than it was meant,
-   never shorter. (Consul's is forgotten with the leader.)
+1. A session lives for at least its TTL after the last renewal, and for about twice as long at most. Only the
+   leader tracks renewals; a new leader restarts the TTL of every session.
+2. A lock delay starts when the session ends, and restarts with a new leader. So it may be longer than
+   configured, but never shorter. (Consul forgets it when the leader changes.)
 
 Source: also agent/session_endpoint.go.
 """
@@ -35,15 +35,15 @@ from splitbrain.impl.state import Command, Query, Schema, Store, Unsigned
 SECOND_NS = 1_000_000_000
 
 TTL_FACTOR = 2
-"""A session that was not renewed gets so many times its TTL."""
+"""A session expires after this multiple of its TTL without a renewal."""
 TTL_NS_MAX = 86400 * SECOND_NS
 LOCK_DELAY_NS = 15 * SECOND_NS
-"""Unless the client wants another."""
+"""The default lock delay."""
 LOCK_DELAY_NS_MAX = 60 * SECOND_NS
 ENDING = -1
-"""In place of the last sign of life: it comes too late."""
+"""A marker in place of a session's renewal time: the session is being destroyed and cannot be renewed."""
 LOOK_NS = SECOND_NS // 4
-"""How often the leader looks for what is over."""
+"""How often the leader looks for expired sessions and lock delays."""
 
 Behavior = Literal["release", "delete"]
 
@@ -54,33 +54,33 @@ class Session(msgspec.Struct, frozen=True, array_like=True):
     name: str = ""
     node_checks: tuple[str, ...] = ()
     service_checks: tuple[str, ...] = ()
-    """Their ids, too."""
+    """The ids of the service checks that the session depends on."""
     lock_delay_ns: Unsigned = LOCK_DELAY_NS
     behavior: Behavior = "release"
-    """What becomes of the keys that it holds."""
+    """What happens to the session's locked keys when it is invalidated."""
     ttl: str = ""
-    """As the client wrote it; empty: it need not be renewed."""
+    """The TTL as the client wrote it; empty if the session needs no renewal."""
     ttl_ns: Unsigned = 0
     create_index: int = 0
     modify_index: int = 0
 
 
 class Delayed(msgspec.Struct, frozen=True, array_like=True):
-    """A key that nobody may lock for a while."""
+    """A key under a lock delay, during which it cannot be locked."""
 
     key: str
     delay_ns: Unsigned
     index: int
-    """Of the entry with which the delay began."""
+    """The index of the log entry that started the delay."""
 
 
 SESSIONS = Schema("sessions", Session, attrgetter("id"))
 OF_NODES = Schema("sessions-of-nodes", catalog.Named, attrgetter("key"), watched=False)
-"""A session's id, by its node and itself."""
+"""The index of session ids by node."""
 DELAYED = Schema("lock-delays", Delayed, attrgetter("key"), watched=False)
 
 ENDED: list[Callable[[Store, int, Session], list[str]]] = []
-"""Told, while the state changes, of each session that has ended; they return the keys that it held."""
+"""Hooks that get each invalidated session, within the same log entry. They return the keys that it held."""
 
 
 def of_node(store: Store, node: str) -> list[Session]:
@@ -114,7 +114,7 @@ catalog.REMOVED.append(_end_with_node)
 
 
 class Create(Command[str], frozen=True, tag="create-session"):
-    """Why that is impossible, in Consul's words; or nothing."""
+    """A command that creates a session. Returns Consul's error message, or ""."""
 
     session: Session
 
@@ -134,7 +134,7 @@ class Create(Command[str], frozen=True, tag="create-session"):
 
 
 class Destroy(Command[bool], frozen=True, tag="destroy-session"):
-    """Always true."""
+    """A command that invalidates a session, if it exists. Always returns True."""
 
     id: str
 
@@ -146,25 +146,25 @@ class Destroy(Command[bool], frozen=True, tag="destroy-session"):
 
 
 class Allow(Command[bool], frozen=True, tag="allow-locks"):
-    """The delays that began with these entries are over. Always true."""
+    """A command that ends the given lock delays. Always returns True."""
 
     delays: tuple[Delayed, ...]
 
     def apply(self, store: Store, index: int) -> bool:
         for delay in self.delays:
-            if store[DELAYED].get(delay.key) == delay:  # else there is a later one
+            if store[DELAYED].get(delay.key) == delay:  # otherwise a later delay has replaced it
                 store[DELAYED].remove(index, delay.key)
         return True
 
 
 class Renew(Order[Session | None], frozen=True, tag="Session.Renew"):
-    """The session, which has its time anew; None if there is none."""
+    """A request to restart a session's TTL. Returns the session, or None if it has ended."""
 
     id: str
 
     async def answer(self, server: Standing) -> Session | None:
         driver = server.driver
-        if not driver.has_lease():  # it may lead no more, or not know yet what there is
+        if not driver.has_lease():  # this leader may be deposed, or may not have caught up yet
             await driver.read_barrier()
         session = driver.machine.store[SESSIONS].get(self.id)
         if session is None or driver.signs.get(self.id) == ENDING:
@@ -183,7 +183,7 @@ class Get(Query[Session | None], frozen=True, tag="Session.Get"):
 
 
 class List(Query[list[Session]], frozen=True, tag="Session.List"):
-    """All, or those of a node."""
+    """A query for all sessions, or for those of one node."""
 
     node: str = ""
 
@@ -193,11 +193,11 @@ class List(Query[list[Session]], frozen=True, tag="Session.List"):
         return store[SESSIONS].index, found
 
 
-# --- The leader's
+# --- Leader duties
 
 
 async def end_expired(leader: Leader) -> None:
-    """Those that nobody has renewed in time."""
+    """Keep destroying the sessions whose TTL has expired."""
     signs = leader.signs
     signs.clear()
     try:
@@ -218,7 +218,7 @@ async def end_expired(leader: Leader) -> None:
 
 
 async def allow_locks(leader: Leader) -> None:
-    """Once their delay is over."""
+    """Keep removing the lock delays that have elapsed."""
     began_ns: dict[Delayed, int] = {}
     while True:
         now_ns = leader.clock.monotonic_ns()
@@ -253,13 +253,14 @@ class GivenSession(msgspec.Struct, frozen=True, rename="pascal"):
     modify_index: int = 0
 
     def session(self, id_: str, node: str, ttl_ns_min: int) -> Session:
-        """Of this node, if the client names none. Raises HttpError or RequestFailed."""
+        """Convert the body to a `Session`, with `node` as the default node. Raises HttpError or
+        RequestFailed."""
         if self.behavior not in ("", "release", "delete"):
             raise RequestFailed(f"Invalid Behavior setting '{self.behavior}'")
         behavior: Behavior = "delete" if self.behavior == "delete" else "release"
         ttl_ns = self._ttl_ns(ttl_ns_min)
         of_the_node = (catalog.MEMBER_CHECK,) if self.node_checks is None else self.node_checks
-        if self.checks is not None:  # as they were called before there were others
+        if self.checks is not None:  # the legacy name of NodeChecks
             of_the_node = tuple(dict.fromkeys((*of_the_node, *self.checks))) if self.checks else ()
         return Session(
             id_,
@@ -284,7 +285,7 @@ class GivenSession(msgspec.Struct, frozen=True, rename="pascal"):
         return ttl_ns
 
     def _lock_delay_ns(self) -> int:
-        """A small number is one of seconds."""
+        """Parse `LockDelay`. As in Consul, a number below 1000 means seconds instead of nanoseconds."""
         given = self.lock_delay
         try:
             delay_ns = parse_duration(given) if isinstance(given, str) else int(given)
@@ -348,7 +349,7 @@ async def _of_node(exchange: Exchange) -> Response:
 
 
 def _id(exchange: Exchange) -> str:
-    """Raises HttpError 400."""
+    """Return the session id in the request's path. Raises HttpError 400 if it is missing."""
     id_ = parse_key(exchange.path)
     if not id_:
         raise HttpError(400, "Missing session")

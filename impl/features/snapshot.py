@@ -1,21 +1,20 @@
-"""/v1/snapshot: all that the servers agree on, as one file, and back.
+"""/v1/snapshot: saves the replicated state as an archive, and restores it.
 
-To restore is to write, like everything: the state goes into the log in parts, which change nothing yet, and
-a last entry puts them in place of all there is. So every server does it at the same place in the log, and a
-crash at any moment leaves the old state or the new one. Whatever is written meanwhile comes before it, and
-is gone, or after it, and stays. The servers read it while they answer others, and stand still only to
-exchange the tables.
+A restore goes through the Raft log like any write. The state is first staged in parts, and a final entry
+swaps it in. So every server switches at the same log index, and a crash at any moment leaves either the old
+state or the new one. A concurrent write is lost if it precedes that entry, and kept if it follows. The
+servers decode the state while they serve other requests, and pause only to swap the tables.
 
 Rules
 -----
-1. The file is verified by the agent that is given it, to the last row, before anything is written.
-2. Indexes never go back: what is restored has the index of that last entry, whatever it had before, in this
-   cluster or another one. Who waits is woken, who compares (`?cas`) fails. (Consul's rows keep their
-   indexes, and its clients see some fall.)
-3. The cluster stays which it is, and its servers who they are. What else there was is gone.
-4. A key that somebody holds now, and whose session does not come back, can be locked only after the lock
-   delay: the holder may not have noticed. Its LockIndex does not fall.
-5. The leader takes up its duties anew (`impl.server.leadership`): what it remembers is of another state.
+1. The agent that receives the archive verifies every row before anything is written.
+2. Indexes never decrease: every restored row gets the index of the final entry, whatever index it had in this
+   or another cluster. Blocking queries wake up, and `?cas` with an old index fails. (Consul's rows keep their
+   indexes, so its clients see some fall.)
+3. The cluster keeps its id and its servers. All other state is replaced.
+4. If a key is locked and the snapshot lacks that lock, the key gets a lock delay, because the holder may not
+   have noticed. Its LockIndex does not decrease.
+5. The leader restarts its duties (`impl.server.leadership`), because their memory describes the old state.
 
 Source: Consul, agent/snapshot_endpoint.go, agent/consul/snapshot_endpoint.go.
 """
@@ -48,26 +47,27 @@ SECOND_NS = 1_000_000_000
 
 ARCHIVE_BYTES_MAX = 1024 * 1024 * 1024
 TAKEN_BYTES_MAX = 192 * 1024 * 1024
-"""Compressed. A larger one is given by the server that has it, and goes to no other agent."""
+"""The largest compressed snapshot that is sent between agents. A larger one must be saved from the server
+itself."""
 PART_BYTES = 512 * 1024
 PARTS_AT_ONCE = 4
 
 ABANDONED_NS = 600 * SECOND_NS
-"""Parts that nothing has followed for so long are of somebody who is gone."""
+"""How long staged parts are kept without progress before their restore counts as abandoned."""
 LOOK_NS = 60 * SECOND_NS
 
 ROWS_AT_ONCE = 8192
-"""Of those there are, looked through until others have their turn: a millisecond."""
+"""How many rows are scanned before yielding to the event loop. They take about a millisecond."""
 
 STAMPS = frozenset(("create_index", "modify_index", "index"))
-"""Fields of rows that have the index of an entry."""
+"""The names of the row fields that hold a Raft index."""
 
 
 class Part(msgspec.Struct, frozen=True, array_like=True):
-    """Of a state that is about to be restored."""
+    """One staged piece of a state that is being restored."""
 
     restore: str
-    """Its id."""
+    """The id of the restore operation."""
     number: int
     data: bytes
 
@@ -75,7 +75,7 @@ class Part(msgspec.Struct, frozen=True, array_like=True):
 PARTS = Schema("snapshot-parts", Part, lambda part: f"{part.restore}/{part.number:08}", watched=False)
 
 
-# --- Taking one
+# --- Saving a snapshot
 
 
 class Taken(msgspec.Struct, frozen=True):
@@ -95,7 +95,7 @@ async def _take(server: Standing) -> Taken:
 
 
 class Take(Order[Taken], frozen=True, tag="Snapshot.Save"):
-    """As new as any answer that was given before."""
+    """A request for a consistent snapshot, which includes every write acknowledged before it."""
 
     answer_bytes_max: ClassVar[int] = TAKEN_BYTES_MAX
 
@@ -105,7 +105,7 @@ class Take(Order[Taken], frozen=True, tag="Snapshot.Save"):
 
 
 class TakeStale(Inquiry[Taken], frozen=True, tag="Snapshot.SaveStale"):
-    """Of any server, whoever leads."""
+    """A request for a possibly stale snapshot, which any server can handle without a leader."""
 
     answer_bytes_max: ClassVar[int] = TAKEN_BYTES_MAX
 
@@ -113,18 +113,18 @@ class TakeStale(Inquiry[Taken], frozen=True, tag="Snapshot.SaveStale"):
         return await _take(server)
 
 
-# --- Restoring one
+# --- Restoring a snapshot
 
 
 class Expect(Order[bool], frozen=True, tag="Snapshot.Expect"):
-    """Whether there is a leader who will restore one, and whether whoever asks may have it restored."""
+    """A preflight request for a restore. It succeeds if there is a leader and the caller has permission."""
 
     async def answer(self, server: Standing) -> bool:
         return True
 
 
 class Stage(Command[bool], frozen=True, tag="stage-snapshot"):
-    """Have a part ready. Always true."""
+    """A command that stages one part of a restore. Always returns True."""
 
     part: Part
 
@@ -134,7 +134,7 @@ class Stage(Command[bool], frozen=True, tag="stage-snapshot"):
 
 
 class Discard(Command[bool], frozen=True, tag="discard-snapshot"):
-    """Nobody will restore these parts. Always true."""
+    """A command that removes the staged parts of an abandoned restore. Always returns True."""
 
     restore: str
 
@@ -145,18 +145,18 @@ class Discard(Command[bool], frozen=True, tag="discard-snapshot"):
 
 @dataclass(slots=True)
 class _Ready:
-    """A state that only has to be put in its place."""
+    """A decoded state that is ready to be swapped in."""
 
     index: int
     tables: dict[str, dict[str, Any]]
-    """By name, rows by their keys."""
+    """The rows, by table name and then by key."""
     lock_indexes: dict[str, int]
-    """Of the keys there are."""
+    """The LockIndex of each key before the restore, where it is not 0."""
     failure: str = ""
 
 
 class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
-    """Put the parts in place of all there is. Why that is impossible; or nothing."""
+    """A command that replaces the state with the staged parts. Returns an error message, or ""."""
 
     restore: str
     parts: int
@@ -170,7 +170,7 @@ class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
         else:
             try:
                 yield from _read(schemas, b"".join([part.data for part in parts]), ready)
-            except GarbledSnapshot as error:  # the agent that has verified it is of another version
+            except GarbledSnapshot as error:  # the agent that verified it runs another version
                 ready.failure = f"the servers cannot read it: {error}"
         pairs = store[kv.PAIRS].unsorted()
         while some := list(islice(pairs, ROWS_AT_ONCE)):
@@ -193,7 +193,7 @@ class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
                 store.outdated.append(table.exchange(ready.tables[table.schema.name], index))
         there = cluster.cluster(store)
         store[cluster.CLUSTER].put(index, msgspec.structs.replace(there, id=here.id))
-        # Lists that are gone as a whole have changed, too.
+        # Queries for nodes and services that the restore removed need a new index too.
         store[VERSIONS].put(index, Version(GONE, index))
         _keep_locks_apart(store, index, held, ready.lock_indexes)
         store.replaced()
@@ -201,13 +201,13 @@ class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
 
 
 def _refuse_too_deep(table: str, rows: Sequence[Any]) -> None:
-    """Raises GarbledSnapshot."""
+    """Raise GarbledSnapshot if a service or check is nested deeper than the catalog allows."""
     if table in (catalog.SERVICES.name, catalog.CHECKS.name) and any(map(catalog.is_too_deep, rows)):
         raise GarbledSnapshot(catalog.TOO_DEEP)
 
 
 def _read(schemas: Sequence[Schema[Any]], state: bytes, ready: _Ready) -> Iterator[None]:
-    """All its rows, as if they had been written just now. Raises GarbledSnapshot."""
+    """Decode `state` into `ready` in steps, giving every row the restore's index. Raises GarbledSnapshot."""
     keys = {schema.name: schema.key for schema in schemas}
     stamps = {
         schema.name: [name for name in schema.row.__struct_fields__ if name in STAMPS] for schema in schemas
@@ -215,7 +215,7 @@ def _read(schemas: Sequence[Schema[Any]], state: bytes, ready: _Ready) -> Iterat
     for chunk in read_snapshot(schemas, state)[1]:
         _refuse_too_deep(chunk.table, chunk.rows)
         for name in stamps[chunk.table]:
-            # Nobody else has them yet. Without Python code per row, of which there may be a million.
+            # The rows are not shared yet, so mutate them. Avoid a Python loop: there may be a million.
             deque(map(force_setattr, chunk.rows, repeat(name), repeat(ready.index)), maxlen=0)
         ready.tables[chunk.table].update(zip(map(keys[chunk.table], chunk.rows), chunk.rows, strict=True))
         yield
@@ -227,7 +227,7 @@ def _read(schemas: Sequence[Schema[Any]], state: bytes, ready: _Ready) -> Iterat
 
 
 def _held(store: Store) -> list[tuple[kv.Lock, int]]:
-    """The locks, and for how long nobody may have them if their sessions are gone."""
+    """Return the current locks whose sessions have a lock delay, each with that delay."""
     found = []
     for lock in store[kv.LOCKS]:
         session = store[sessions.SESSIONS].get(lock.session)
@@ -251,7 +251,7 @@ def _keep_locks_apart(
 
 
 async def forget_abandoned(leader: Leader) -> None:
-    """Parts of somebody who has not come to the end."""
+    """Keep discarding the staged parts of restores that were never finished. This is a leader duty."""
     since_ns: dict[tuple[str, int], int] = {}
     while True:
         now_ns = leader.clock.monotonic_ns()
@@ -276,7 +276,8 @@ async def _save(exchange: Exchange) -> Response:
 
 
 async def _restore(exchange: Exchange) -> Response:
-    await exchange.ask(Expect(), at_once=True)  # before it is unpacked: a small one may have a large state
+    # Check first, because a small archive may unpack to a huge state.
+    await exchange.ask(Expect(), at_once=True)
     agent = exchange.agent
     await restore(await exchange.body(ARCHIVE_BYTES_MAX), agent.tables, agent.new_id(), exchange.apply)
     return Response(200)
@@ -285,12 +286,15 @@ async def _restore(exchange: Exchange) -> Response:
 async def restore(
     archive: bytes, tables: Sequence[Schema[Any]], id_: str, apply: Callable[[Command[Any]], Awaitable[Any]]
 ) -> None:
-    """Raises RequestFailed. Unless it says that nobody knows, nothing has happened."""
+    """Verify an archive, stage it in parts, and restore it.
+
+    Raises RequestFailed. The state is then unchanged, unless the error's code is `Code.UNKNOWN`.
+    """
     try:
         _, state = await unpack(archive)
         for chunk in read_snapshot([schema for schema in tables if schema is not PARTS], state)[1]:
             _refuse_too_deep(chunk.table, chunk.rows)
-            await asyncio.sleep(0)  # others have their turn
+            await asyncio.sleep(0)  # yield to the event loop
     except (BrokenArchive, GarbledSnapshot) as error:
         raise RequestFailed(f"failed to read snapshot file: {error}") from error
     parts = [state[start : start + PART_BYTES] for start in range(0, len(state), PART_BYTES)]

@@ -1,4 +1,4 @@
-"""/v1/status/: the leader and the Raft peers, as the server that is asked knows them.
+"""/v1/status/: the leader and the Raft peers, as the responding server sees them.
 
 Source: Consul, agent/status_endpoint.go.
 """
@@ -13,7 +13,7 @@ from splitbrain.impl.requests import Inquiry, Standing
 
 
 class Leader(Inquiry[str], frozen=True, tag="Status.Leader"):
-    """The leader's server address as "ip:port", "" if there is none that this server knows."""
+    """A request for the leader's server address as "ip:port". The result is "" if no leader is known."""
 
     async def answer(self, server: Standing) -> str:
         leader = server.core.leader
@@ -22,7 +22,7 @@ class Leader(Inquiry[str], frozen=True, tag="Status.Leader"):
 
 
 class Peers(Inquiry[list[str]], frozen=True, tag="Status.Peers"):
-    """The Raft peers' server addresses."""
+    """A request for the server addresses of the Raft peers."""
 
     async def answer(self, server: Standing) -> list[str]:
         return [peer.address for peer in server.core.configuration.servers]

@@ -1,35 +1,35 @@
-"""/v1/txn: several operations on keys and on the catalog, all of them or none, at one place in the log.
+"""/v1/txn: atomic transactions on keys and on the catalog, each in one log entry.
 
 Rules (Consul: agent/txn_endpoint.go, agent/consul/state/txn.go)
 ----------------------------------------------------------------
-1. Operations run in order, each on what those before it left.
-2. After one that fails the others run all the same, so that every failure is told, in a 409. Then all is as
-   it was.
-3. An operation results in the pairs or rows that it is about; values are blanked unless it reads. What
-   deletes, and what checks that there is nothing, results in none.
-4. A transaction that only reads needs no place in the log: it is a query, with a query's consistency modes.
-5. An operation that names nothing is left out, and so does not count in the numbers of the others.
+1. Operations run in order, and each sees the effects of the earlier ones.
+2. After a failure the remaining operations still run, so that the 409 response lists every failure. The
+   transaction is then rolled back.
+3. An operation returns the pairs or rows that it touched, without values unless it is a read. Deletes and
+   check-not-exists return nothing.
+4. A read-only transaction needs no log entry: it is a query, with a query's consistency modes.
+5. An empty operation is skipped, and is not counted in the other operations' numbers.
 
     verb               fails unless                      reads, or changes
     set                                                  value and flags
     cas                ModifyIndex is `index`, or        value and flags
                        0 and there is no such key
-    get                the key is there                  the pair
+    get                the key exists                    the pair
     get-or-empty                                         the pair, or an empty one with ModifyIndex `index`
     get-tree                                             the pairs under the prefix
     check-index        ModifyIndex is `index`
     check-session      it is locked by `session`
     check-not-exists   there is no such key
-    lock               the session is none, another      value and flags
-                       has the key, or it has to wait
-    unlock             the session does not hold it      value and flags
-    delete                                               the pair, if it is there
+    lock               `session` exists, and no other    value and flags
+                       lock or lock delay applies
+    unlock             `session` holds the lock          value and flags
+    delete                                               the pair, if it exists
     delete-cas         ModifyIndex is `index`, or        the pair
                        there is no such key
     delete-tree                                          the pairs under the prefix
 
-On nodes, services and checks there are get, set, cas, delete and delete-cas; the last one fails if there is
-none, too.
+Nodes, services and checks support get, set, cas, delete and delete-cas. For them, delete-cas also fails if
+the row does not exist.
 """
 
 from __future__ import annotations
@@ -58,18 +58,18 @@ WITHOUT_KEY = ("delete-tree",)
 
 
 class Operation(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A step of a transaction. Its verb says which of the other fields count."""
+    """One step of a transaction. Its verb determines which other fields are used."""
 
     verb: str
     key: str
     value: bytes = b""
     flags: Unsigned = 0
     index: Unsigned = 0
-    """The ModifyIndex that is expected."""
+    """The expected ModifyIndex."""
     session: str = ""
     node: Node | None = None
-    """Or one of these: it is about a row of the catalog, and not about a key. The row's own ModifyIndex is
-    what is expected."""
+    """The node to operate on. If `node`, `service` or `check` is set, the operation is on that catalog row
+    instead of a key, and the row's `modify_index` is the expected one."""
     service: Service | None = None
     check: Check | None = None
 
@@ -81,23 +81,24 @@ class Failed(msgspec.Struct, frozen=True):
     """An operation that failed."""
 
     operation: int
-    """Its number, from 0."""
+    """The operation's position in the transaction, from 0."""
     what: str
-    """In Consul's words."""
+    """Consul's error message."""
 
 
 class Found(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A row of the catalog, among the results."""
+    """A catalog row in a transaction's results."""
 
     after: int
-    """So many pairs come before it."""
+    """How many pairs precede this row in the results."""
     node: Node | None = None
     service: Service | None = None
     check: Check | None = None
 
 
 class Outcome(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What came of a transaction: it happened unless there are `failures`, and then nothing else is there."""
+    """The result of a transaction. If it has `failures`, it was rolled back and the other fields are
+    empty."""
 
     pairs: tuple[kv.Pair, ...] = ()
     failures: tuple[Failed, ...] = ()
@@ -105,7 +106,7 @@ class Outcome(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Transaction(Command[Outcome], frozen=True, tag="txn"):
-    """All of the operations or none."""
+    """A command that applies all of its operations or none."""
 
     operations: Operations
 
@@ -121,7 +122,7 @@ class Transaction(Command[Outcome], frozen=True, tag="txn"):
 
 
 class Read(Query[Outcome], frozen=True, tag="Txn.Read"):
-    """A transaction that only reads."""
+    """A query that runs a read-only transaction."""
 
     operations: Operations
 
@@ -134,16 +135,16 @@ class Read(Query[Outcome], frozen=True, tag="Txn.Read"):
 
 
 class _Fails(Exception):
-    """The operation fails, and with it the transaction."""
+    """A failure of one operation, which fails its transaction."""
 
 
 def only_reads(operations: Sequence[Operation]) -> bool:
-    """Whether none of them may change anything."""
+    """Return whether no operation has a verb that can change the state."""
     return not any(operation.verb in CHANGES for operation in operations)
 
 
 def run(store: Store, index: int, operations: Sequence[Operation]) -> Outcome:
-    """Run all of them, and undo nothing."""
+    """Run all operations and collect their results or failures. The caller must roll back after a failure."""
     pairs: list[kv.Pair] = []
     failures: list[Failed] = []
     rows: list[Found] = []
@@ -160,7 +161,7 @@ def run(store: Store, index: int, operations: Sequence[Operation]) -> Outcome:
 
 def _operate(store: Store, index: int, operation: Operation) -> Sequence[kv.Pair]:
     key, expected = operation.key, operation.index
-    if operation.verb == "set":  # most are, and a restart may bring 100,000 of them
+    if operation.verb == "set":  # fast path: most are sets, and a restart may replay 100,000
         return _blanked(kv.put(store, index, key, operation.value, operation.flags))
     pair = store[kv.PAIRS].get(key)
     match operation.verb:
@@ -231,17 +232,17 @@ def _lock(
 
 
 class _Rows(NamedTuple):
-    """How to deal with one kind of rows of the catalog."""
+    """The functions that access one kind of catalog row."""
 
     get: Callable[[Store, Any], Any]
     put: Callable[[Store, int, Any], None]
     remove: Callable[[Store, int, Any], None]
     named: Callable[[Any], str]
-    """In failures."""
+    """Describes a row for error messages."""
 
 
 def _node(store: Store, wanted: Node) -> Node | None:
-    """By its id, if that is given."""
+    """Look up a node by its id if one is given, and otherwise by name."""
     by_id = store[catalog.NODE_IDS].get(wanted.id) if wanted.id else None
     name = wanted.name.lower() if not wanted.id else "" if by_id is None else by_id.name
     return store[catalog.NODES].get(name)
@@ -270,11 +271,11 @@ _ROWS = {
 
 
 def _operate_on_catalog(store: Store, index: int, operation: Operation, after: int) -> Sequence[Found]:
-    """Raises _Fails or Impossible."""
+    """Run one operation on a node, service or check, and return its results. Raises _Fails or Impossible."""
     given = {"node": operation.node, "service": operation.service, "check": operation.check}
     kind, wanted = next((kind, row) for kind, row in given.items() if row is not None)
     rows, verb = _ROWS[kind], operation.verb
-    # Only who reads finds a node by its id: what is changed is what has the name.
+    # Only `get` looks up a node by id. Changes go by name.
     by_name = kind == "node" and verb != "get"
     there: Any = store[catalog.NODES].get(wanted.name.lower()) if by_name else rows.get(store, wanted)
     if verb not in ("get", "set", "cas", "delete", "delete-cas"):
@@ -299,7 +300,7 @@ def _blanked(pair: kv.Pair | None) -> Sequence[kv.Pair]:
 
 
 def _quoted(text: str) -> str:
-    """As Go's %q: of what is printable, what JSON makes of it."""
+    """Quote text as Go's %q does. For printable text, that equals its JSON encoding."""
     return msgspec.json.encode(text).decode()
 
 
@@ -324,7 +325,7 @@ class _NodeOperation(msgspec.Struct, frozen=True):
     node: catalog.GivenNode = catalog.GivenNode()
 
     def row(self) -> Node:
-        """Raises Impossible, as for the others."""
+        """Return the `Node` that the operation refers to. Raises Impossible if it is invalid."""
         given = self.node
         row = Node(given.node, given.id.lower()) if self.verb == "get" else given.row()
         return msgspec.structs.replace(row, modify_index=given.modify_index)
@@ -350,7 +351,7 @@ class _CheckOperation(msgspec.Struct, frozen=True):
 
 
 class _Item(msgspec.Struct, frozen=True):
-    """The first of them counts."""
+    """One element of a transaction's JSON array. Only the first field that is set is used."""
 
     kv: _KVOperation | None = None
     node: _NodeOperation | None = None
@@ -367,7 +368,7 @@ class _OnKey(msgspec.Struct, frozen=True, rename={"kv": "KV"}, forbid_unknown_fi
 
 
 _decode_usual = msgspec.json.Decoder(list[_OnKey]).decode
-"""As clients write them, and most transactions are on keys alone: that takes half the time."""
+"""The fast path, twice as fast: only KV operations, with the usual spelling of field names."""
 
 
 class _Error(msgspec.Struct, frozen=True, rename="pascal"):
@@ -404,7 +405,7 @@ async def _body(exchange: Exchange) -> bytes:
 
 
 def _operations(exchange: Exchange, given: bytes) -> tuple[tuple[Operation, ...], tuple[Failed, ...]]:
-    """And why some of them cannot be done, whatever there is. Raises HttpError."""
+    """Parse a request body into operations, and the failures of those that are invalid. Raises HttpError."""
     items = _items(given)
     if len(items) > OPERATIONS_MAX:
         raise HttpError(413, f"Transaction contains too many operations ({len(items)} > {OPERATIONS_MAX})")
@@ -424,16 +425,16 @@ def _operations(exchange: Exchange, given: bytes) -> tuple[tuple[Operation, ...]
                 operations.append(Operation(item.check.verb, "", check=item.check.row()))
         except catalog.Impossible as error:
             failures.append(Failed(len(operations), str(error)))
-            operations.append(Operation("", ""))  # it has a number all the same
+            operations.append(Operation("", ""))  # a placeholder keeps the numbering
     return tuple(operations), tuple(failures)
 
 
 def _items(given: bytes) -> Sequence[_Item]:
-    """Raises HttpError 400."""
+    """Decode a transaction's JSON array. Raises HttpError 400 if it is malformed."""
     try:
         return [_Item(one.kv) for one in _decode_usual(given)]
     except (msgspec.MsgspecError, UnicodeDecodeError):
-        pass  # names may come in any case
+        pass  # fall back to the case-insensitive decoder
     try:
         return body.decode(b'{"items":' + given + b"}", _Items).items
     except ValueError as error:
@@ -453,7 +454,7 @@ def _operation(given: _KVOperation, value_size_max: int) -> Operation:
 def _answer(
     exchange: Exchange, outcome: Outcome, about: Mapping[str, Any] = MappingProxyType({})
 ) -> Response:
-    """`about`: what is said of a query besides."""
+    """Build the HTTP response for an outcome. `about` adds the query metadata of a read-only transaction."""
     if not outcome.failures:
         results: list[dict[str, Any]] = [{"KV": kv.entry(pair)} for pair in outcome.pairs]
         for found in reversed(outcome.rows):

@@ -1,4 +1,4 @@
-"""/v1/operator/usage: how many services there are, and instances of them; with `?global` in every datacenter.
+"""/v1/operator/usage: counts of services and instances; with `?global`, for every datacenter.
 
 Source: Consul, agent/consul/operator_usage_endpoint.go, agent/consul/state/usage.go.
 """
@@ -24,13 +24,13 @@ log = logging.getLogger("agent.operator")
 
 
 class Usage(msgspec.Struct, frozen=True, rename="pascal"):
-    """Of one datacenter."""
+    """The service counts of one datacenter."""
 
     services: int
     service_instances: int
     connect_service_instances: dict[str, int]
     billable_service_instances: int
-    """All but the servers' own, and those of the service mesh."""
+    """The number of instances, excluding the `consul` service and the service mesh's proxies and gateways."""
 
 
 class Count(Query[Usage], frozen=True, tag="Operator.Usage"):
@@ -53,10 +53,10 @@ def usage(store: Store) -> Usage:
 
 
 class CountAll(Inquiry[dict[str, Usage]], frozen=True, tag="Operator.GlobalUsage"):
-    """By datacenter; those that do not answer are left out."""
+    """A request for the usage of every other datacenter. Those that do not respond are left out."""
 
     options: Options = Options()
-    """With the token of whoever asks: each datacenter decides whether he may know."""
+    """The caller's options, with the token that each datacenter authorizes separately."""
 
     async def answer(self, server: Standing) -> dict[str, Usage]:
         found = {}

@@ -1,11 +1,10 @@
-"""/v1/acl/: tokens, and what they allow.
+"""/v1/acl/: ACL tokens, policies and roles, and the permissions that each request needs.
 
-`rows` has the tables, `changes` the log's commands and `orders` what clients have the leader do; `queries` is
-what can be asked.
+`rows` has the tables, `changes` the Raft commands, `leader_requests` the write RPCs, and `queries` the reads.
 
-Which permissions anything needs is in two tables: `permissions` of requests, `visibility` of answers. Whoever
-adds a request adds a line there; without one it is for those who manage access. `endpoints` has what is asked
-of an agent itself. `impl.server.guard` holds requests against them, and `impl.acl` knows what policies mean.
+`permissions` lists what each request needs, and `visibility` how each result is filtered. A new request needs
+an entry there; without one it requires `acl:write`. `endpoints` covers the agent's own HTTP endpoints.
+`impl.server.guard` enforces these tables, and `impl.acl` interprets policies.
 """
 
 from splitbrain.impl.features.acl import changes, leader_requests, queries

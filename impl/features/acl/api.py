@@ -1,7 +1,7 @@
-"""/v1/acl/: what clients do with tokens, policies and roles.
+"""/v1/acl/: the HTTP handlers for tokens, policies and roles.
 
-Deviation: there are no auth methods, and so no binding rules and no logins. Their lists are empty, and to
-make one is refused.
+Deviation: there are no auth methods, and so no binding rules and no logins. Their lists are empty, and
+creating one is refused.
 
 Source: Consul, agent/acl_endpoint.go.
 """
@@ -45,7 +45,7 @@ Kind = TypeVar("Kind", bound=msgspec.Struct)
 
 
 async def _read(exchange: Exchange, kind: type[Kind], what: str) -> Kind:
-    """Raises HttpError 400."""
+    """Decode the request body as `kind`. Raises HttpError 400, whose message starts with `what`."""
     try:
         return body.decode(await exchange.body(body.BODY_BYTES_MAX), kind)
     except ValueError as error:
@@ -140,7 +140,8 @@ async def _own_token(exchange: Exchange) -> Response:
 
 
 async def _expanded(exchange: Exchange, view: TokenView) -> dict[str, Any]:
-    """All that the token has, by whichever way."""
+    """Return the fields for `?expanded`: the token's roles, and its direct, inherited and synthetic
+    policies."""
     roles: list[RoleView] = []
     for id_ in view.roles:
         role = (await exchange.ask(queries.ReadRole(id_), at_once=True)).result
@@ -174,7 +175,7 @@ async def _deleted(exchange: Exchange, order: Any, what: str) -> Response:
 
 
 def _missing(what: str, id_: str = "") -> HttpError:
-    """`id_` is that by which it was looked for, if it was not by its name."""
+    """Return Consul's error for a policy or role that was not found. Pass `id_` if the lookup was by id."""
     if id_ and len(id_) != 36:
         return HttpError(500, f"failed acl {what} lookup: index error: UUID must be 36 characters")
     return HttpError(404, f"Requested {what} does not exist: {NOT_FOUND}")
@@ -277,7 +278,7 @@ async def _show_role(exchange: Exchange, query: queries.ReadRole) -> Response:
     return exchange.json(role_json(reply.result), *worth(reply))
 
 
-# --- The agent's own
+# --- Agent tokens
 
 
 class _GivenAgentToken(msgspec.Struct, frozen=True, rename="pascal"):
@@ -297,11 +298,11 @@ async def _agent_token(exchange: Exchange) -> Response:
     return Response(200)
 
 
-# --- What there is not
+# --- Unsupported endpoints
 
 
 async def _replication(exchange: Exchange) -> Response:
-    """There is none: a secondary datacenter asks the primary."""
+    """Report that ACL replication is disabled: a secondary datacenter asks the primary instead."""
     return exchange.json(
         {
             "Enabled": False,
@@ -319,7 +320,7 @@ async def _replication(exchange: Exchange) -> Response:
 
 
 async def _nothing(exchange: Exchange) -> Response:
-    """The list of them. It needs the permission to see some."""
+    """Return an empty list of auth methods or binding rules. The caller still needs `acl:read`."""
     reply = await exchange.ask(queries.ListPolicies())
     return exchange.json([], *worth(reply))
 
@@ -347,7 +348,7 @@ async def _logout(exchange: Exchange) -> Response:
 
 
 def _route(*methods: str, to: Callable[[Exchange], Awaitable[Response]]) -> Route:
-    """Where access control is on."""
+    """Return a route that responds with 401 if ACLs are disabled."""
 
     async def handle(exchange: Exchange) -> Response:
         if not exchange.agent.config.acl.enabled:

@@ -1,7 +1,7 @@
-"""What changes tokens, policies and roles, at its place in the log.
+"""The Raft commands that change tokens, policies and roles.
 
-Nobody but a leader proposes these (`orders`): it has looked at what one can see without the state. Each
-returns why it is impossible, in Consul's words, or what is there now.
+Only the leader proposes them, after `leader_requests` has done the validation that needs no state. A command
+that stores a row returns that row, or Consul's error message.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from splitbrain.impl.state import Command, Schema, Store, Unsigned
 
 
 class Link(msgspec.Struct, frozen=True, rename={"id": "ID", "name": "Name"}, omit_defaults=True):
-    """To a policy or a role: its name counts if there is no id."""
+    """A reference to a policy or a role, by id or else by name."""
 
     id: str = ""
     name: str = ""
@@ -45,7 +45,7 @@ class Link(msgspec.Struct, frozen=True, rename={"id": "ID", "name": "Name"}, omi
 def _linked(
     links: Iterable[Link], kind: str, table: Schema[Any], store: Store, named: Callable[[Store, str], Any]
 ) -> tuple[str, ...]:
-    """Their ids, each once. Raises Impossible."""
+    """Resolve links to ids, without duplicates. Raises Impossible if a link has no target."""
     ids: dict[str, None] = {}
     for link in links:
         found = store[table].get(link.id) if link.id else named(store, link.name)
@@ -57,7 +57,7 @@ def _linked(
 
 
 class PutToken(Command[TokenView | str], frozen=True, tag="acl-token"):
-    """Its policies and roles are those that are linked."""
+    """A command that creates or updates a token, with the policies and roles given as links."""
 
     token: Token
     policies: tuple[Link, ...] = ()
@@ -93,7 +93,7 @@ class PutToken(Command[TokenView | str], frozen=True, tag="acl-token"):
 
 
 def _updated(old: Token, new: Token) -> Token:
-    """What may be changed of it. Raises Impossible."""
+    """Return `new` with the immutable fields of `old`. Raises Impossible if `new` tries to change one."""
     if new.secret not in ("", old.secret):
         raise Impossible("Changing a token's SecretID is not permitted")
     if new.local != old.local:
@@ -106,7 +106,7 @@ def _updated(old: Token, new: Token) -> Token:
 
 
 class RemoveTokens(Command[bool], frozen=True, tag="acl-tokens-removed"):
-    """Those that are there. Always true."""
+    """A command that deletes tokens by accessor id, and ignores missing ones. Always returns True."""
 
     accessors: tuple[str, ...]
 
@@ -120,7 +120,8 @@ class RemoveTokens(Command[bool], frozen=True, tag="acl-tokens-removed"):
 
 
 class PutFirstToken(Command[TokenView | str], frozen=True, tag="acl-bootstrap"):
-    """A token that may do everything: the first one, or another with the index of the last."""
+    """A command that creates the bootstrap management token. Repeating it needs the last bootstrap's
+    index."""
 
     token: Token
     reset_index: Unsigned = 0
@@ -136,7 +137,7 @@ class PutFirstToken(Command[TokenView | str], frozen=True, tag="acl-bootstrap"):
 
 
 def bootstrapped(last: Bootstrap, reset_index: int) -> str:
-    """Why there is no other first token."""
+    """Return Consul's error message for a repeated ACL bootstrap."""
     if not reset_index:
         return f"ACL bootstrap no longer allowed (reset index: {last.index})"
     return f"Invalid bootstrap reset index (specified {reset_index}, reset index: {last.index})"
@@ -145,7 +146,7 @@ def bootstrapped(last: Bootstrap, reset_index: int) -> str:
 def _named_anew(
     store: Store, index: int, kind: str, id_: str, old_name: str | None, name: str, taken: str
 ) -> None:
-    """Raises Impossible if another one is called so."""
+    """Update the name index of a policy or role. Raises Impossible with `taken` if the name is in use."""
     named = store[NAMES].get(name_key(kind, name))
     if named is not None and named.name != id_:
         raise Impossible(taken)
@@ -175,7 +176,7 @@ class PutPolicy(Command[Policy | str], frozen=True, tag="acl-policy"):
 
 
 class PutRole(Command[RoleView | str], frozen=True, tag="acl-role"):
-    """Its policies are those that are linked."""
+    """A command that creates or updates a role, with the policies given as links."""
 
     role: Role
     policies: tuple[Link, ...] = ()
@@ -199,7 +200,7 @@ class PutRole(Command[RoleView | str], frozen=True, tag="acl-role"):
 
 
 class RemovePolicy(Command[bool], frozen=True, tag="acl-policy-removed"):
-    """Whoever has it keeps the link, which allows nothing. False if there is none."""
+    """A command that deletes a policy, and returns whether it existed. Links to it stay and grant nothing."""
 
     id: str
 
@@ -213,7 +214,7 @@ class RemovePolicy(Command[bool], frozen=True, tag="acl-policy-removed"):
 
 
 class RemoveRole(Command[bool], frozen=True, tag="acl-role-removed"):
-    """Likewise."""
+    """A command that deletes a role, and returns whether it existed. Links to it stay and grant nothing."""
 
     id: str
 

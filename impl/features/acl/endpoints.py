@@ -1,6 +1,6 @@
-"""Which permissions the agent's own endpoints need: those that no request to a server decides.
+"""The permissions for the /v1/agent/ endpoints, which the agent checks because no server is involved.
 
-What lists something, and what is about one service or check, looks at it by itself (`services`, `agent`).
+Handlers that return lists, or act on one service or check, do their own checks (`services`, `agent`).
 
 Source: Consul, agent/agent_endpoint.go.
 """
@@ -19,14 +19,14 @@ from splitbrain.impl.requests import RequestFailed
 
 
 class Need(NamedTuple):
-    """On this agent's name, if the resource has names."""
+    """A required permission. For the resources `agent` and `node`, it applies to this agent's node name."""
 
     access: Access
     resource: Literal["agent", "node", "operator"]
 
 
 LOOK_NS = 1_000_000_000
-"""How often a token is looked at while its holder is told more and more."""
+"""How often a streaming response checks its token again."""
 
 READS, WRITES = Need(Access.READ, "agent"), Need(Access.WRITE, "agent")
 
@@ -66,17 +66,19 @@ NEEDS: Mapping[str, Need | None] = {
         )
     ),
 }
-"""None: the handler looks, or there is nothing to hide. One that is not here needs to write the agent."""
+"""The permission for each path. None means that the handler checks it or needs none. An unlisted path
+requires `agent:write`."""
 
 
 def guarded(path: str, route: Route) -> Route:
-    """The route, for those who may."""
+    """Wrap an agent route so that it enforces the permission in `NEEDS`. Other routes are returned
+    unchanged."""
     need = NEEDS.get(path, WRITES) if path.startswith("/v1/agent/") else None
     if need is None:
         return route
 
     async def require(exchange: Exchange) -> None:
-        """Raises Denied or RequestFailed."""
+        """Raise Denied or RequestFailed unless the request's token has the permission."""
         name = "" if need.resource == "operator" else exchange.agent.config.node_name
         (await exchange.authority()).require(need.access, need.resource, name)
 
@@ -95,7 +97,7 @@ def guarded(path: str, route: Route) -> Route:
 async def _as_long_as(
     require: Callable[[], Awaitable[None]], exchange: Exchange, stream: AsyncIterator[bytes]
 ) -> AsyncIterator[bytes]:
-    """What goes on for days ends with its token."""
+    """Yield from `stream` until its token loses the permission. A stream can stay open for days."""
     looked_ns = exchange.agent.now_ns()
     async with contextlib.aclosing(cast(AsyncGenerator[bytes, None], stream)):
         async for piece in stream:

@@ -1,7 +1,8 @@
-"""What clients have the leader do with tokens, policies and roles.
+"""The RPCs that write tokens, policies and roles, which the leader validates and then proposes.
 
-It is the leader's clock by which tokens expire, and on its disk that a lost first token is asked for anew.
-What one can see without the state is looked at here: a command of the log means the same for ever.
+They run on the leader because token expiry uses its clock, and the bootstrap reset file is on its disk.
+Validation that needs no state is done here, so that a command in the log keeps its meaning when the rules
+change.
 
 Source: Consul, agent/consul/acl_endpoint.go, agent/consul/auth/token_writer.go.
 """
@@ -51,10 +52,10 @@ from splitbrain.impl.state import Command, encode_command
 SECOND_NS = 1_000_000_000
 TTL_NS_MIN = 60 * SECOND_NS
 TTL_NS_MAX = 24 * 3600 * SECOND_NS
-"""Of tokens that expire (Consul's defaults, which its users cannot change)."""
+"""The longest TTL of an expiring token. Both bounds are Consul's, where they are not configurable."""
 
 RESET_FILE = "acl-bootstrap-reset"
-"""In the leader's data directory: the index with which a lost first token may be replaced."""
+"""The file in the leader's data directory that holds the reset index for a repeated ACL bootstrap."""
 
 POLICY_NAME = re.compile(r"[A-Za-z0-9_-]{1,128}")
 ROLE_NAME = re.compile(r"[A-Za-z0-9_-]{1,256}")
@@ -66,7 +67,7 @@ Result = TypeVar("Result")
 
 
 async def _propose(server: Standing, command: Command[Result | str]) -> Result:
-    """Raises RequestFailed if it is impossible."""
+    """Propose a command and return its result. Raises RequestFailed if it returns an error message."""
     done: Any = await server.driver.propose(encode_command(command))
     if isinstance(done, str):
         raise RequestFailed(done)
@@ -77,7 +78,7 @@ async def _propose(server: Standing, command: Command[Result | str]) -> Result:
 def _check_identities(
     services: Iterable[ServiceIdentity], nodes: Iterable[NodeIdentity], where: str
 ) -> tuple[tuple[ServiceIdentity, ...], tuple[NodeIdentity, ...]]:
-    """Each once. Raises RequestFailed."""
+    """Validate service and node identities, and return them with duplicates merged. Raises RequestFailed."""
     only = "Only lowercase alphanumeric characters, '-' and '_' are allowed"
     known: dict[str, set[str]] = {}
     for one in services:
@@ -100,13 +101,13 @@ def _check_identities(
 
 
 class SetToken(Order[TokenView], frozen=True, tag="ACL.TokenSet"):
-    """Create it, or change what may be changed."""
+    """A request to create a token, or to update its mutable fields."""
 
     token: Token
     policies: tuple[Link, ...] = ()
     roles: tuple[Link, ...] = ()
     ttl_ns: int = 0
-    """It is to expire after this."""
+    """The time until a new token expires; 0 for no TTL."""
     is_new: bool = False
 
     async def answer(self, server: Standing) -> TokenView:
@@ -128,7 +129,8 @@ class SetToken(Order[TokenView], frozen=True, tag="ACL.TokenSet"):
         return await _propose(server, PutToken(token, self.policies, self.roles, self.is_new))
 
     def _expiration(self, now_ns: int) -> int:
-        """0: never. Raises RequestFailed."""
+        """Return the new token's expiration time, or 0 for never. Raises RequestFailed if it is out of
+        range."""
         given_ns = self.token.expires_ns
         if self.ttl_ns < 0:
             raise RequestFailed(f"Token Expiration TTL '{format_duration(self.ttl_ns)}' should be > 0")
@@ -158,13 +160,13 @@ def _check_id(name: str, id_: str) -> None:
 
 
 class CloneToken(Order[TokenView | None], frozen=True, tag="ACL.TokenClone"):
-    """The same with other ids; None if there is no such token."""
+    """A request to copy a token under new ids. Returns None if the original does not exist."""
 
     cloned: str
     accessor: str
     secret: str
     description: str = ""
-    """Empty: the same, too."""
+    """The clone's description; empty to copy the original's."""
 
     async def answer(self, server: Standing) -> TokenView | None:
         now_ns, old = server.wall_ns(), server.driver.machine.store[TOKENS].get(self.cloned)
@@ -182,7 +184,7 @@ class CloneToken(Order[TokenView | None], frozen=True, tag="ACL.TokenClone"):
 
 
 class DeleteToken(Order[bool], frozen=True, tag="ACL.TokenDelete"):
-    """Whether there was one."""
+    """A request to delete a token. Returns whether it existed."""
 
     accessor: str
 
@@ -197,7 +199,7 @@ class DeleteToken(Order[bool], frozen=True, tag="ACL.TokenDelete"):
 
 
 class BootstrapTokens(Order[TokenView], frozen=True, tag="ACL.BootstrapTokens"):
-    """The first token, which may do everything."""
+    """A request to bootstrap the ACL system by creating its first management token."""
 
     accessor: str
     secret: str
@@ -218,7 +220,7 @@ class BootstrapTokens(Order[TokenView], frozen=True, tag="ACL.BootstrapTokens"):
                 log.error("%s in the data directory has no index", RESET_FILE)
         if last is not None and reset_index != last.index:
             raise RequestFailed(bootstrapped(last, reset_index))
-        if reset_index:  # before it is used: a state that is restored later may have the same index
+        if reset_index:  # Remove the file before using it: a snapshot restored later may have the same index.
             server.disk.remove(RESET_FILE)
         token = Token(
             self.accessor, self.secret, "Bootstrap Token (Global Management)", created_ns=server.wall_ns()
@@ -254,7 +256,7 @@ class SetPolicy(Order[Policy], frozen=True, tag="ACL.PolicySet"):
 
 
 def _check_name(what: str, name: str, pattern: re.Pattern[str]) -> None:
-    """Raises RequestFailed."""
+    """Raise RequestFailed if the name of a policy or role is empty or does not match `pattern`."""
     if not name:
         raise RequestFailed(f"Invalid {what}: no Name is set")
     if not pattern.fullmatch(name):
@@ -263,7 +265,7 @@ def _check_name(what: str, name: str, pattern: re.Pattern[str]) -> None:
 
 
 class DeletePolicy(Order[bool], frozen=True, tag="ACL.PolicyDelete"):
-    """Whether there was one."""
+    """A request to delete a policy. Returns whether it existed."""
 
     id: str
 
@@ -289,7 +291,7 @@ class SetRole(Order[RoleView], frozen=True, tag="ACL.RoleSet"):
 
 
 class DeleteRole(Order[bool], frozen=True, tag="ACL.RoleDelete"):
-    """Whether there was one."""
+    """A request to delete a role. Returns whether it existed."""
 
     id: str
 

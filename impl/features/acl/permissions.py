@@ -1,6 +1,6 @@
-"""Which permissions a request needs before anything is done for it: all that there is is in this table.
+"""The table of the ACL permissions that each request needs before it is executed.
 
-Lists need none: `visibility` takes out what may not be seen.
+List queries need none: `visibility` filters their results instead.
 
 Source: Consul, agent/consul/*_endpoint.go.
 """
@@ -47,11 +47,12 @@ from splitbrain.impl.gossip import keys
 from splitbrain.impl.requests import RequestFailed
 
 Permission = Callable[[Any, Case], None]
-"""Raises Denied, or RequestFailed where Consul finds something else wrong first."""
+"""A function that authorizes a request. It raises Denied, or RequestFailed if Consul reports another error
+first."""
 
 
 def _nobody(request: Any, case: Case) -> None:
-    """Only leaders change the state so, and they ask nobody."""
+    """Refuse a command that only the leader may propose. The leader's own proposals bypass this table."""
     raise Denied("Permission denied: only the leader does that, by itself")
 
 
@@ -84,7 +85,7 @@ def _write_tree(request: kv.DeleteTree, case: Case) -> None:
 
 
 def failures(operations: txn.Operations, case: Case) -> Iterator[txn.Failed]:
-    """Of what may not be done; what only reads is left out of the results instead."""
+    """Yield a failure for each forbidden operation of a transaction. Forbidden reads are filtered instead."""
     registered = {(one.node, one.id): one.name for operation in operations if (one := operation.service)}
     for number, operation in enumerate(operations):
         try:
@@ -94,7 +95,8 @@ def failures(operations: txn.Operations, case: Case) -> Iterator[txn.Failed]:
 
 
 def _operate(operation: txn.Operation, case: Case, registered: Mapping[tuple[str, str], str]) -> None:
-    """`registered` are the names of the services that the same transaction has, by their nodes and ids."""
+    """Authorize one operation. `registered` maps (node, id) to the name of each service in the
+    transaction."""
     require, verb = case.authority.require, operation.verb
     if operation.node is not None:
         if verb != "get":
@@ -117,7 +119,7 @@ def _operate(operation: txn.Operation, case: Case, registered: Mapping[tuple[str
 
 
 def _write_node(new: Node, case: Case) -> None:
-    """And the one that has its id so far: it goes, with all that is on it."""
+    """Require write access to a node, and to the node that has its id now, which the write would delete."""
     case.authority.require(WRITE, "node", new.name)
     named = case.store[catalog.NODE_IDS].get(new.id) if new.id else None
     old = None if named is None else case.store[catalog.NODES].get(named.name)
@@ -126,14 +128,15 @@ def _write_node(new: Node, case: Case) -> None:
 
 
 def _write_service(new: Service, case: Case) -> None:
-    """As it is to be, and as it is."""
+    """Require write access to a service, under both its new and its current name."""
     old = catalog.service(case.store, new.node, new.id)
     for one in (new, *([] if old is None else [old])):
         case.authority.require(WRITE, "service", one.name)
 
 
 def _write_check(new: Check, case: Case, registered: Mapping[tuple[str, str], str] = {}) -> None:
-    """As it is to be, and as it is: by its service, or else its node."""
+    """Require write access to the service, or else the node, of both the new check and the one it
+    replaces."""
     for one in (new, catalog.check(case.store, new.node, new.id)):
         if one is None:
             continue
@@ -169,7 +172,7 @@ def _on_that_node(row: Service | Check, node: Node) -> None:
 
 
 def _deregister(request: catalog.Deregister, case: Case) -> None:
-    """Whoever may write the node may take out what is on it."""
+    """Authorize a deregistration. Write access to a node also covers its services and checks."""
     if case.authority.may(WRITE, "node", request.node):
         return
     if request.service_id:
@@ -231,18 +234,18 @@ OPEN = frozenset(
         status.Peers,
         datacenters.Datacenters,
         coordinate.Datacenters,
-        # Anybody may have the root certificate. The first to ask has it made; nothing is signed with it.
+        # The root certificate is public. The first request creates it, and it signs nothing.
         mesh.ConfigEntries,
         mesh.Roots,
         mesh.Make,
-        Execute,  # which asks for the instances in his name
-        # Whoever has the secret may do that.
+        Execute,  # it looks up the instances with the caller's token
+        # Knowing the secret is enough for these.
         acl.ResolveToken,
         acl.ReadOwnToken,
         leader_requests.BootstrapTokens,
     )
 )
-"""Anybody may ask for these, whatever token he has, if it is one at all."""
+"""The requests that need no permission, and not even a valid token."""
 
 PERMISSIONS: Mapping[type[Any], Permission] = {
     kv.Get: _needs(READ, "key", _key),
@@ -256,7 +259,7 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     kv.Release: _WRITES_KEY,
     kv.DeleteTree: _write_tree,
     kv.ReapTombstones: _nobody,
-    txn.Read: lambda request, case: None,  # `failures`
+    txn.Read: lambda request, case: None,  # `failures` authorizes each operation
     txn.Transaction: lambda request, case: None,
     catalog.Register: _register,
     catalog.Deregister: _deregister,
@@ -281,7 +284,7 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     keyring.KeyringOperation: _exchange_keys,
     usage.Count: _READS_OPERATOR,
     usage.CountAll: _READS_OPERATOR,
-    # A snapshot has every token in it.
+    # A snapshot contains every token.
     **dict.fromkeys((snapshot.Take, snapshot.TakeStale), _WRITES_ACL),
     **dict.fromkeys((snapshot.Expect, snapshot.Stage, snapshot.Discard, snapshot.Restore), _WRITES_ACL),
     acl.ReadToken: _READS_ACL,
@@ -290,18 +293,16 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     acl.ListPolicies: _READS_ACL,
     acl.ReadRole: _READS_ACL,
     acl.ListRoles: _READS_ACL,
-    **dict.fromkeys(leader_requests.ORDERS, _WRITES_ACL),  # but for the one in `OPEN`
+    **dict.fromkeys(leader_requests.ORDERS, _WRITES_ACL),  # `OPEN` overrides BootstrapTokens
     leader_requests.DeleteToken: _delete_token,
     **dict.fromkeys(changes.COMMANDS, _nobody),
 }
 
 
 def permit(request: Any, case: Case) -> None:
-    """Raises Denied, or RequestFailed."""
+    """Raise Denied or RequestFailed unless the caller may make this request."""
     permission = PERMISSIONS.get(type(request))
     if permission is not None:
         permission(request, case)
-    elif (
-        type(request) not in SHOWN and type(request) not in ANSWERED
-    ):  # of a feature that nobody has thought of here
+    elif type(request) not in SHOWN and type(request) not in ANSWERED:  # a request that no table lists
         case.authority.require(WRITE, "acl")

@@ -1,4 +1,4 @@
-"""What is asked of tokens, policies and roles."""
+"""The queries that read tokens, policies and roles."""
 
 from __future__ import annotations
 
@@ -28,17 +28,17 @@ from splitbrain.impl.state import Query, Store
 
 
 class Identity(msgspec.Struct, frozen=True):
-    """What a token's holder may do: all that is needed to decide, without the secret."""
+    """A resolved token: everything needed to authorize its requests, without its secret."""
 
     accessor: str
     rules: tuple[str, ...] = ()
-    """Texts of policies."""
+    """The rule text of each policy that applies."""
     expires_ns: int = 0
-    """0: never."""
+    """The expiration time in nanoseconds since the Unix epoch; 0 for never."""
 
 
 class ResolveToken(Query[Identity | None], frozen=True, tag="ACL.TokenResolve"):
-    """Whose secret that is, as it counts in a datacenter. None: nobody's."""
+    """A query that resolves a token's secret for use in `datacenter`. Returns None for an unknown token."""
 
     secret: str
     datacenter: str
@@ -56,7 +56,7 @@ class ResolveToken(Query[Identity | None], frozen=True, tag="ACL.TokenResolve"):
 
 
 def identify(store: Store, secret: str, datacenter: str) -> Identity | None:
-    """Likewise."""
+    """Resolve a token's secret to the rules that apply in `datacenter`, or return None if it is unknown."""
     token = token_of(store, secret)
     if token is None:
         return Identity(ANONYMOUS_ID) if secret == ANONYMOUS_SECRET else None
@@ -83,7 +83,7 @@ class ReadToken(Query[TokenView | None], frozen=True, tag="ACL.TokenRead"):
 
 
 class ReadOwnToken(Query[TokenView | None], frozen=True, tag="ACL.TokenReadSelf"):
-    """Whoever has the secret may know the rest."""
+    """A query for a token by its secret, which is all the authorization that it needs."""
 
     secret: str
 
@@ -96,7 +96,7 @@ class ReadOwnToken(Query[TokenView | None], frozen=True, tag="ACL.TokenReadSelf"
 
 
 class ListTokens(Query[list[TokenView]], frozen=True, tag="ACL.TokenList"):
-    """All, or those with that policy or that role."""
+    """A query for all tokens, or for those linked to a policy or role."""
 
     policy: str = ""
     role: str = ""
@@ -113,7 +113,7 @@ class ListTokens(Query[list[TokenView]], frozen=True, tag="ACL.TokenList"):
 
 
 class ReadPolicy(Query[Policy | None], frozen=True, tag="ACL.PolicyRead"):
-    """By its id, or else its name."""
+    """A query for a policy by id, or else by name."""
 
     id: str = ""
     name: str = ""
@@ -129,7 +129,7 @@ class ListPolicies(Query[list[Policy]], frozen=True, tag="ACL.PolicyList"):
 
 
 class ReadRole(Query[RoleView | None], frozen=True, tag="ACL.RoleRead"):
-    """By its id, or else its name."""
+    """A query for a role by id, or else by name."""
 
     id: str = ""
     name: str = ""
@@ -140,7 +140,7 @@ class ReadRole(Query[RoleView | None], frozen=True, tag="ACL.RoleRead"):
 
 
 class ListRoles(Query[list[RoleView]], frozen=True, tag="ACL.RoleList"):
-    """All, or those with that policy."""
+    """A query for all roles, or for those linked to a policy."""
 
     policy: str = ""
 
@@ -151,7 +151,7 @@ class ListRoles(Query[list[RoleView]], frozen=True, tag="ACL.RoleList"):
 
 
 def _roles_index(store: Store) -> int:
-    """They have the names of policies."""
+    """Return the index for role queries. It covers policies too, because the results include their names."""
     return max(store[ROLES].index, store[POLICIES].index)
 
 

@@ -1,4 +1,4 @@
-"""What clients say of tokens, policies and roles: the names are Consul's JSON."""
+"""The JSON request bodies for tokens, policies and roles, with Consul's field names."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class GivenNodeIdentity(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class GivenToken(msgspec.Struct, frozen=True, rename="pascal"):
-    """As it is created and changed; or cloned, when only the description counts."""
+    """The body of a request to create, update or clone a token. A clone uses only the description."""
 
     accessor_id: str = msgspec.field(name="AccessorID", default="")
     secret_id: str = msgspec.field(name="SecretID", default="")
@@ -52,7 +52,8 @@ class GivenToken(msgspec.Struct, frozen=True, rename="pascal"):
         return f"GivenToken({self.accessor_id!r})"
 
     def row(self, accessor: str, secret: str) -> Token:
-        """Raises HttpError 400."""
+        """Convert the body to a `Token` with these ids. Raises HttpError 400 for an invalid expiration
+        time."""
         return Token(
             accessor,
             secret,
@@ -71,7 +72,7 @@ class GivenToken(msgspec.Struct, frozen=True, rename="pascal"):
 
     @property
     def ttl_ns(self) -> int:
-        """Raises HttpError 400."""
+        """`ExpirationTTL` in nanoseconds. Raises HttpError 400 if it is not a duration."""
         given = self.expiration_ttl
         try:
             return parse_duration(given) if isinstance(given, str) and given else int(given or 0)

@@ -18,11 +18,11 @@ from splitbrain.impl.features.acl.rows import (
 from splitbrain.impl.formats.timestamps import format_time
 
 _NOTHING_HASHED = bytes.fromhex("6c62272e07bb014262b821756295c58d")
-"""FNV-1a of no byte, which Consul puts behind the rules of an identity to name their policy."""
+"""The FNV-1a hash of empty input. Consul appends it to an identity's rules to form the policy's id."""
 
 
 def _hash(*parts: str) -> bytes:
-    """By which Consul tells whether something has changed."""
+    """Return the `Hash` field, which Consul uses to detect changes."""
     return blake2b("".join(parts).encode(), digest_size=32).digest()
 
 
@@ -78,7 +78,7 @@ def policy_json(policy: Policy) -> dict[str, Any]:
 
 
 def policy_stub_json(policy: Policy) -> dict[str, Any]:
-    """As lists have it."""
+    """Return a policy's JSON without its rules, as shown in lists."""
     return {
         "ID": policy.id,
         "Name": policy.name,
@@ -105,7 +105,8 @@ def role_json(view: RoleView) -> dict[str, Any]:
 
 
 def synthetic(identity: ServiceIdentity | NodeIdentity) -> Policy:
-    """The policy that an identity stands for, as Consul names it."""
+    """Return the synthetic policy of a service or node identity, with the id and name that Consul gives
+    it."""
     if isinstance(identity, ServiceIdentity):
         about, where = f'service identity "{identity.service}"', identity.datacenters
     else:

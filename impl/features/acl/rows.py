@@ -1,6 +1,6 @@
-"""Tokens, policies and roles as they are kept.
+"""The tables of tokens, policies and roles.
 
-A secret is a row's field and an index's key, and nothing else: neither row says it when it is printed.
+A secret is stored only in `Token.secret` and as a key of `SECRETS`. Neither row shows it when printed.
 """
 
 from __future__ import annotations
@@ -16,21 +16,21 @@ from splitbrain.impl.features.catalog import Named
 from splitbrain.impl.state import Schema, Store
 
 MANAGEMENT_ID = "00000000-0000-0000-0000-000000000001"
-"""Of the policy that allows everything."""
+"""The id of the built-in global-management policy, which allows everything."""
 
 ANONYMOUS_SECRET = "anonymous"
 
 HIDDEN = "<hidden>"
-"""Stands for a secret that the reader may not know."""
+"""The placeholder for a secret that the reader may not see."""
 
 RESERVED = "00000000-0000-0000-0000-0000000000"
-"""No id of a client's begins so."""
+"""The UUID prefix reserved for built-in objects."""
 
 UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 
 
 def _management_rules() -> str:
-    """Of the policy that allows everything, as Consul writes them."""
+    """Return the rules of the global-management policy, formatted as Consul's are."""
     names = ("acl", "agent", "event", "key", "keyring", "node", "operator", "mesh", "peering", "query")
     rules = []
     for name in (*names, "service", "session"):
@@ -46,11 +46,11 @@ MANAGEMENT_RULES = _management_rules()
 
 
 class ServiceIdentity(msgspec.Struct, frozen=True, array_like=True):
-    """Stands for a policy: to be this service, and to find others."""
+    """A shorthand for a policy that can register one service and discover all services and nodes."""
 
     service: str
     datacenters: tuple[str, ...] = ()
-    """None: in all of them."""
+    """The datacenters where the identity applies; empty for all."""
 
     @property
     def rules(self) -> str:
@@ -62,7 +62,7 @@ class ServiceIdentity(msgspec.Struct, frozen=True, array_like=True):
 
 
 class NodeIdentity(msgspec.Struct, frozen=True, array_like=True):
-    """Stands for a policy: to be the agent of this node."""
+    """A shorthand for the policy that the agent of one node needs."""
 
     node: str
     datacenter: str
@@ -74,22 +74,22 @@ class NodeIdentity(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Token(msgspec.Struct, frozen=True, array_like=True):
-    """Whoever knows the secret may do what the policies allow."""
+    """An ACL token. A request that carries its secret gets the permissions of its policies."""
 
     accessor: str
     secret: str
     description: str = ""
     policies: tuple[str, ...] = ()
-    """Their ids. One that is gone allows nothing."""
+    """The ids of the linked policies. A deleted policy grants nothing."""
     roles: tuple[str, ...] = ()
     services: tuple[ServiceIdentity, ...] = ()
     nodes: tuple[NodeIdentity, ...] = ()
     local: bool = False
-    """Of one datacenter alone."""
+    """Whether the token is valid only in the datacenter that stores it."""
     created_ns: int = 0
-    """Since 1970."""
+    """The creation time in nanoseconds since the Unix epoch."""
     expires_ns: int = 0
-    """Likewise; 0: never."""
+    """The expiration time in nanoseconds since the Unix epoch; 0 for never."""
     create_index: int = 0
     modify_index: int = 0
 
@@ -106,13 +106,13 @@ class Policy(msgspec.Struct, frozen=True, array_like=True):
     description: str = ""
     rules: str = ""
     datacenters: tuple[str, ...] = ()
-    """Where it counts; none: everywhere."""
+    """The datacenters where the policy applies; empty for all."""
     create_index: int = 0
     modify_index: int = 0
 
 
 class Role(msgspec.Struct, frozen=True, array_like=True):
-    """What several tokens have in common."""
+    """A named set of policies and identities that tokens can share."""
 
     id: str
     name: str
@@ -125,7 +125,7 @@ class Role(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Bootstrap(msgspec.Struct, frozen=True, array_like=True):
-    """There has been a first token. Its index is asked of whoever wants another first one."""
+    """The record of the last ACL bootstrap. Its index is required to bootstrap again."""
 
     index: int
 
@@ -143,7 +143,7 @@ TABLES = (TOKENS, SECRETS, POLICIES, ROLES, NAMES, BOOTSTRAP)
 
 
 def name_key(kind: str, name: str) -> str:
-    """Names are the same in any case."""
+    """Return the case-insensitive key of a policy's or role's name in `NAMES`."""
     return f"{kind}/{name.lower()}"
 
 
@@ -163,7 +163,7 @@ def role_named(store: Store, name: str) -> Role | None:
 
 
 def policies_of(store: Store, ids: Iterable[str]) -> list[Policy]:
-    """Those that there still are."""
+    """Return the policies with these ids, skipping deleted ones."""
     return [policy for id_ in ids if (policy := store[POLICIES].get(id_)) is not None]
 
 
@@ -172,11 +172,11 @@ def roles_of(store: Store, ids: Iterable[str]) -> list[Role]:
 
 
 class TokenView(msgspec.Struct, frozen=True):
-    """A token, and how what it has is called by now."""
+    """A token with the current names of its policies and roles."""
 
     token: Token
     policies: dict[str, str]
-    """Names by their ids, of those that there still are."""
+    """The names of the linked policies that still exist, by id."""
     roles: dict[str, str]
 
 

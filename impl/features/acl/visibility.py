@@ -1,7 +1,7 @@
-"""What a token's holder is shown: answers without what he may not see.
+"""Filters query results by the caller's ACL permissions.
 
-A list loses rows, which a header tells; one thing is refused, or is as if it were not there. Either way it is
-decided where the answer is made, and anew each time that a blocking query looks.
+A list loses its forbidden rows, and a response header says so. A single forbidden object is either refused or
+reported as missing. The server that evaluates the query filters it, each time a blocking query is evaluated.
 
 Source: Consul, agent/structs/aclfilter/filter.go and the endpoints that use it.
 """
@@ -33,18 +33,18 @@ Row = TypeVar("Row")
 
 
 class Case(NamedTuple):
-    """Who asks, and of which state."""
+    """The inputs of an ACL decision: the caller's permissions, the state, and the time."""
 
     authority: Authority
     store: Store
     now_ns: int
-    """Since 1970."""
+    """The wall-clock time in nanoseconds since the Unix epoch."""
     lists_keys: bool = False
-    """Whether the level `list` is needed for that (`enable_key_list_policy`)."""
+    """Whether listing keys requires `list` access (`enable_key_list_policy`)."""
 
 
 Shown = tuple[Any, bool]
-"""What is left of a result, and whether something is missing."""
+"""A filtered result, and whether anything was removed from it."""
 
 
 def _some(rows: Sequence[Row], may: Callable[[Row], bool]) -> tuple[list[Row], bool]:
@@ -53,7 +53,7 @@ def _some(rows: Sequence[Row], may: Callable[[Row], bool]) -> tuple[list[Row], b
 
 
 def _one(may: Callable[[Authority, Any], bool]) -> Callable[[Any, Case], Shown]:
-    """What may not be seen is as if it were not there."""
+    """Return a filter that replaces a single result with None unless `may` allows it."""
 
     def show(result: Any, case: Case) -> Shown:
         hidden = result is not None and not may(case.authority, result)
@@ -70,7 +70,7 @@ def _each(may: Callable[[Authority, Any], bool]) -> Callable[[Any, Case], Shown]
     return show
 
 
-# --- What may be seen
+# --- Read permissions for each kind of row
 
 
 def _may_see_pair(authority: Authority, pair: kv.Pair) -> bool:
@@ -129,7 +129,7 @@ def _at_address(result: Place | None, case: Case) -> Shown:
 
 
 def outcome(result: txn.Outcome, case: Case) -> Shown:
-    """What came of a transaction: without the pairs and rows that it found and may not tell."""
+    """Remove the pairs and rows that the caller may not read from a transaction's result."""
     is_seen = [_may_see_pair(case.authority, pair) for pair in result.pairs]
     rows = tuple(
         msgspec.structs.replace(row, after=sum(is_seen[: row.after]))
@@ -156,7 +156,7 @@ def _may_see_found(authority: Authority, row: txn.Found) -> bool:
 
 
 def has_acl_name(one: PreparedQuery) -> bool:
-    """Whoever knows the id of one without a name may see it."""
+    """Return whether ACLs apply to a prepared query. An unnamed one is protected only by its id."""
     return bool(one.name or one.template.type)
 
 
@@ -186,7 +186,7 @@ def _prepared_queries(result: Sequence[PreparedQuery], case: Case) -> Shown:
 
 
 def _token(result: TokenView | None, case: Case) -> Shown:
-    """One that has expired is not there any more. Its secret is for who could make another."""
+    """Hide an expired token, and redact the secret unless the caller has `acl:write`."""
     if result is None or result.token.is_expired(case.now_ns):
         return None, False
     if case.authority.may(WRITE, "acl"):
@@ -241,7 +241,7 @@ SHOWN: Mapping[type[Query[Any]], Callable[[Any, Case], Shown]] = {
 }
 
 
-# --- Queries that shorten what they find: afterwards nobody could tell what it was
+# --- Queries that truncate their results, and so must be filtered first
 
 
 def _keys(asked: kv.ListKeys, case: Case) -> tuple[int, list[str], bool]:
@@ -277,12 +277,15 @@ ANSWERED: Mapping[type[Query[Any]], Callable[[Any, Case], tuple[int, Any, bool]]
 
 
 def answer(asked: Query[Any], case: Case) -> tuple[int, Any, bool]:
-    """The query's index, what may be seen of its result, and whether something is missing. Raises Denied."""
+    """Evaluate a query. Returns its index, its filtered result, and whether anything was removed.
+
+    Raises Denied if the result may not be seen at all.
+    """
     instead = ANSWERED.get(type(asked))
     if instead is not None:
         return instead(asked, case)
     show = SHOWN.get(type(asked))
-    if show is None:  # of a feature that nobody has thought of here
+    if show is None:  # a query that no table lists
         case.authority.require(WRITE, "acl")
         show = _as_it_is
     index, result = asked.answer(case.store)

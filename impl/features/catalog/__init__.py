@@ -1,20 +1,20 @@
-"""/v1/catalog/: nodes, the services on them, and their checks.
+"""/v1/catalog/: nodes, their services, and their checks.
 
-Agents register what they have, and others what has no agent; what the members of the gossip pool are, the
-leader registers by itself. `health` asks who is well, `sessions` end with what they rest on.
+Agents register their own services and checks, and clients can register external ones. The leader registers
+the members of the gossip pool. `health` queries the checks, and `sessions` end when their checks fail.
 
 Rules (Consul: agent/consul/state/catalog.go, agent/consul/leader.go)
 ---------------------------------------------------------------------
-1. Names of nodes and services are the same in any case, and so are the ids of services and checks.
-2. A node's id is its own: with a new name it is the same node, and what was registered under the old one is
-   gone. A name belongs to a node for as long as that lives.
-3. A check of a service ends with it, and all of these with their node.
-4. To register what is there already changes nothing and wakes nobody.
-5. What a query's answer rests on has a version, the index of its last change: a service with its checks and
-   its nodes, a node with all that is on it, and each list.
+1. Node names, service names, service ids and check ids are case-insensitive.
+2. A node is identified by its id. Registering the id under a new name renames the node, and removes what was
+   registered under the old name. A name is reserved for as long as its node is alive.
+3. Removing a service removes its checks. Removing a node removes its services and checks.
+4. Registering identical data changes nothing and wakes no blocking query.
+5. Each unit that a query reads has a version, the index of its last change: a service with its checks and
+   nodes, a node with its services and checks, and each list.
 
-`rows` has the tables, `changes` the commands, `queries` what can be asked; `given` is what clients say and
-`shown` what they are told; `members` is the leader's part.
+`rows` has the tables, `changes` the commands, and `queries` the reads. `request_bodies` and `responses` are
+the HTTP API, and `members` is the leader duty.
 """
 
 from splitbrain.impl.features.catalog import request_bodies, responses

@@ -1,4 +1,4 @@
-"""What changes the catalog: each keeps the rules."""
+"""The commands and functions that change the catalog. Each maintains the package's rules."""
 
 from __future__ import annotations
 
@@ -37,13 +37,13 @@ TOO_DEEP = f"there is something more than {DEPTH_MAX} deep in it"
 
 
 class Impossible(Exception):
-    """A change makes no sense: in Consul's words. What was changed before has to be undone."""
+    """An invalid change, with Consul's error message. The caller must roll back its earlier changes."""
 
 
 FALLEN: list[Callable[[Store, int, str, str], None]] = []
-"""Told, while the state changes, of each check that is critical or gone: its node and its id."""
+"""Hooks that get the node and id of each check that is set critical or removed, within the same log entry."""
 REMOVED: list[Callable[[Store, int, str], None]] = []
-"""Likewise of each node that is gone."""
+"""Hooks that get the name of each removed node, within the same log entry."""
 
 
 def _touch(store: Store, index: int, *keys: str) -> None:
@@ -52,8 +52,10 @@ def _touch(store: Store, index: int, *keys: str) -> None:
 
 
 def _touch_node(store: Store, index: int, node: str) -> None:
-    """All that tells of the node, and of its services: once for each entry of the log. What comes later with
-    the same entry has a version of its own."""
+    """Bump the versions of a node and of all its services, at most once per log entry.
+
+    A service that the same entry adds later bumps its own version.
+    """
     whole = store[VERSIONS].get(f"all/{node.lower()}")
     if whole is not None and whole.index == index:
         return
@@ -68,21 +70,21 @@ def _touch_node(store: Store, index: int, node: str) -> None:
 
 
 def _forget(store: Store, index: int, key: str) -> None:
-    """There is no such node or service any more."""
+    """Drop the version of a removed node or service. Queries for it then use the version `GONE`."""
     if store[VERSIONS].get(key) is not None:
         store[VERSIONS].remove(index, key)
     _touch(store, index, GONE)
 
 
 def check_names(*names: str) -> None:
-    """Rows are found by names with this character in between."""
+    """Raise Impossible if a name contains NUL, which separates the parts of a row's key."""
     for name in names:
         if "\0" in name:
             raise Impossible(f"{msgspec.json.encode(name).decode()} cannot be a name")
 
 
 def put_node(store: Store, index: int, new: Node) -> None:
-    """Register the node, or change what is known of it. Raises Impossible."""
+    """Register or update a node. Raises Impossible if its name is invalid or reserved by a live node."""
     check_names(new.name, new.id)
     old = store[NODES].get(new.name.lower())
     if new.id:
@@ -96,7 +98,7 @@ def put_node(store: Store, index: int, new: Node) -> None:
             remove_node(store, index, named.name)
     if old is not None:
         new = msgspec.structs.replace(new, create_index=old.create_index, modify_index=old.modify_index)
-        if msgspec.structs.replace(new, name=old.name) == old:  # however it is written
+        if msgspec.structs.replace(new, name=old.name) == old:  # ignore the name's case
             return
         if old.id and old.id != new.id:
             store[NODE_IDS].remove(index, old.id)
@@ -114,7 +116,7 @@ def _lives(store: Store, node: str) -> bool:
 
 
 def put_service(store: Store, index: int, new: Service) -> None:
-    """Raises Impossible."""
+    """Register or update a service. Raises Impossible if a name is invalid or the node is missing."""
     check_names(new.id, new.name)
     if store[NODES].get(new.node.lower()) is None:
         raise Impossible("Missing node registration")
@@ -130,11 +132,12 @@ def put_service(store: Store, index: int, new: Service) -> None:
     store[SERVICE_IDS].put(index, Named(key_of(new.node.lower(), new.id.lower()), new.name.lower()))
     _touch(store, index, ALL_SERVICES, f"service/{new.name.lower()}", f"node/{new.node.lower()}")
     for one in store[CHECKS].under(key_of(new.node.lower(), new.id.lower(), "")):
-        put_check(store, index, one)  # it has the service's name and tags
+        put_check(store, index, one)  # refresh its copy of the service's name and tags
 
 
 def put_check(store: Store, index: int, new: Check) -> None:
-    """Raises Impossible."""
+    """Register or update a check. Raises Impossible if an id is invalid, or its node or service is
+    missing."""
     check_names(new.id, new.service_id)
     if store[NODES].get(new.node.lower()) is None:
         raise Impossible("Missing node registration")
@@ -173,7 +176,7 @@ def _fall(store: Store, index: int, fallen: Check) -> None:
 
 
 def remove_check(store: Store, index: int, node: str, id_: str) -> None:
-    """No-op if there is none, like all of these."""
+    """Remove a check, if it exists."""
     old = check(store, node, id_)
     if old is not None:
         store[CHECKS].remove(index, CHECKS.key(old))
@@ -194,7 +197,7 @@ def remove_service(store: Store, index: int, node: str, id_: str) -> None:
 
 
 def _take_out(store: Store, index: int, old: Service) -> None:
-    """Of the instances of its name."""
+    """Remove one service instance from `SERVICES`, and update the versions of its service name."""
     name = old.name.lower()
     store[SERVICES].remove(index, SERVICES.key(old))
     _touch(store, index, ALL_SERVICES)
@@ -205,7 +208,7 @@ def _take_out(store: Store, index: int, old: Service) -> None:
 
 
 def remove_node(store: Store, index: int, name: str) -> None:
-    """With all that is on it."""
+    """Remove a node with its services and checks, if it exists."""
     old = store[NODES].get(name.lower())
     if old is None:
         return
@@ -225,13 +228,14 @@ def remove_node(store: Store, index: int, name: str) -> None:
 
 
 class Register(Command[str], frozen=True, tag="register"):
-    """A node, and perhaps what is on it. Why that is impossible, in Consul's words; or nothing."""
+    """A command that registers a node, services and checks atomically. Returns Consul's error message or
+    ""."""
 
     node: Node
     services: tuple[Service, ...] = ()
     checks: tuple[Check, ...] = ()
     skip_node_update: bool = False
-    """A node that is there stays as it is."""
+    """Whether to leave an existing node unchanged."""
 
     def objection(self) -> str:
         rows: tuple[Service | Check, ...] = (*self.services, *self.checks)
@@ -257,13 +261,14 @@ class Register(Command[str], frozen=True, tag="register"):
 
 
 class Deregister(Command[bool], frozen=True, tag="deregister"):
-    """A service, or a check, or neither: the node with all that is on it. Always true."""
+    """A command that removes a service, a check or, if neither is given, the whole node. Always returns
+    True."""
 
     node: str
     service_id: str = ""
     check_id: str = ""
     only_id: str = ""
-    """Only if the node has this id: another one may have its name by now."""
+    """If set, the command applies only while the node has this id. Another node may have taken the name."""
 
     def apply(self, store: Store, index: int) -> bool:
         node = store[NODES].get(self.node.lower())

@@ -1,4 +1,4 @@
-"""What the leader registers by itself: the members of the gossip pool, as they are."""
+"""The leader duty that mirrors the gossip pool's members and their health into the catalog."""
 
 from __future__ import annotations
 
@@ -22,24 +22,25 @@ ALIVE_OUTPUT = "Agent alive and reachable"
 FAILED_OUTPUT = "Agent not live or unreachable"
 
 SERVERS = "consul"
-"""The service that all servers are."""
+"""The name of the service that is registered for every server."""
 
 SEGMENT = "consul-network-segment"
-"""What every agent has in its node's meta. There are no segments: it is always empty."""
+"""A metadata key of every agent's node. Its value is always empty, because segments are not supported."""
 
 SECOND_NS = 1_000_000_000
 GATHER_NS = SECOND_NS // 20
-"""Changes of members come in swarms."""
+"""The delay for batching member changes, which come in bursts."""
 ABSENT_NS = 120 * SECOND_NS
-"""A node whose member a new leader has never seen stays for so long: it may not have joined yet."""
+"""How long a node stays in the catalog while gossip does not know its member, which may not have joined
+yet."""
 LOOK_AGAIN_NS = 60 * SECOND_NS
-"""The leader looks at all members so often, whether or not gossip has told of a change."""
+"""The interval between full reconciliations of all members."""
 
 
 async def register_members(leader: Leader) -> None:
-    """What gossip says of the members is what the catalog says of their nodes."""
+    """Keep the catalog's nodes and `serfHealth` checks in line with the gossip pool."""
     known: dict[str, Member] = {}
-    """As they were when the catalog was found to be right about them."""
+    """The state of each member when the catalog was last found to match it."""
     absent_since_ns: dict[str, int] = {}
     look_at_all_ns = 0
     while True:
@@ -60,7 +61,7 @@ async def register_members(leader: Leader) -> None:
                 known.pop(name, None)
                 wanted[name] = change
             if number % AT_A_TIME == 0:
-                await asyncio.sleep(0)  # others have their turn
+                await asyncio.sleep(0)  # yield to the event loop
         gone = [name for name in known if name not in members]
         gone += [name for name, since_ns in absent_since_ns.items() if now_ns - since_ns >= ABSENT_NS]
         for name in gone:
@@ -72,8 +73,8 @@ async def register_members(leader: Leader) -> None:
         for name, failure in zip(wanted, failures, strict=True):
             if isinstance(failure, str) and failure:
                 log.warning("member %s is not registered: %s", name, failure)
-                known[name] = members[name]  # until it changes, or until all are looked at
-        # What depends on a change is done at the next look.
+                known[name] = members[name]  # skip it until it changes, or until the next full pass
+        # A change may need a follow-up, which the next pass makes.
         await leader.members_change(GATHER_NS if wanted else LOOK_AGAIN_NS)
         await leader.clock.sleep(GATHER_NS)
 
@@ -81,8 +82,10 @@ async def register_members(leader: Leader) -> None:
 def _absent(
     store: Store, members: Mapping[str, Member], before_ns: Mapping[str, int], now_ns: int
 ) -> dict[str, int]:
-    """Nodes that were members, and that gossip does not know, each with the time since when. After all
-    servers were restarted it knows nobody else for a while."""
+    """Return the agents' nodes that gossip does not know, each with the time when it was first missed.
+
+    After a restart of all servers, gossip knows no client agents for a while.
+    """
     nodes = [node.name for node in store[NODES] if node.name.lower() not in members]
     return {
         name.lower(): before_ns.get(name.lower(), now_ns)
@@ -92,7 +95,7 @@ def _absent(
 
 
 def difference(store: Store, member: Member) -> Command[Any] | None:
-    """What makes the catalog right about the member."""
+    """Return the command that makes the catalog match a member, or None if it already does."""
     node = store[NODES].get(member.name.lower())
     if member.status == "left":
         return None if node is None else Deregister(member.name, only_id=node.id)
@@ -102,20 +105,22 @@ def difference(store: Store, member: Member) -> Command[Any] | None:
         failed = Check(member.name, MEMBER_CHECK, MEMBER_CHECK_NAME, CRITICAL, "", FAILED_OUTPUT)
         change = Register(node, checks=(failed,), skip_node_update=True)
     elif node is not None and node.id and node.id != member.tags.get("id"):
-        return Deregister(member.name, only_id=node.id)  # it has lost its disk: another one has its name
+        # A new node id means a wiped disk: a different node has taken the name.
+        return Deregister(member.name, only_id=node.id)
     else:
         change = _registration(node, member)
     return None if _is_registered(store, change) else change
 
 
 def own_node(address: str, name: str, id_: str, meta: dict[str, str]) -> Node:
-    """Of an agent, as it says itself and as the leader takes it to be until then."""
+    """Return the catalog row of an agent's node. The agent and the leader both build it here, so they
+    agree."""
     tagged = dict.fromkeys(("lan", "lan_ipv4", "wan", "wan_ipv4"), address)
     return Node(name, id_, address, tagged, {SEGMENT: "", **meta})
 
 
 def _registration(node: Node | None, member: Member) -> Register:
-    """Of a member that lives; what its agent has said of the node stays."""
+    """Return the registration of a live member, preserving the node metadata that its agent has set."""
     meta = {} if node is None else node.meta
     new = own_node(member.address[0], member.name, member.tags.get("id", ""), meta)
     alive = Check(member.name, MEMBER_CHECK, MEMBER_CHECK_NAME, PASSING, "", ALIVE_OUTPUT)
@@ -124,13 +129,13 @@ def _registration(node: Node | None, member: Member) -> Register:
     if server is not None:
         meta = {"raft_version": member.tags.get("raft_vsn", ""), "version": member.tags.get("build", "")}
         services = (Service(member.name, SERVERS, SERVERS, port=server.address[1], meta=meta),)
-    # What its agent has registered meanwhile stays, too.
+    # Update the node only if it moved, so that a concurrent sync by its agent is not overwritten.
     moved = node is not None and (node.address, node.id) != (new.address, new.id)
     return Register(new, services, (alive,), skip_node_update=not moved)
 
 
 def _is_registered(store: Store, change: Register) -> bool:
-    """Whether it would change nothing."""
+    """Return whether the catalog already has everything in `change`."""
     node = store[NODES].get(change.node.name.lower())
     if node is None or (not change.skip_node_update and not same(node, change.node)):
         return False

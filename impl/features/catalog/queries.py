@@ -1,4 +1,4 @@
-"""What is asked of the catalog."""
+"""The queries that read the catalog."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from splitbrain.impl.state import Query, Store
 
 
 class Instance(msgspec.Struct, frozen=True, dict=True):
-    """A service where it runs, and what is known of its health."""
+    """A service instance with its node and the health checks of both."""
 
     node: Node
     service: Service
@@ -34,12 +34,12 @@ class Instance(msgspec.Struct, frozen=True, dict=True):
 
     @cached_property
     def texts(self) -> dict[Any, msgspec.Raw]:
-        """As clients have been shown it (`catalog.encoded`)."""
+        """The cache of this instance's JSON encodings (see `catalog.encoded`)."""
         return {}
 
 
 class Everything(msgspec.Struct, frozen=True):
-    """What is on a node."""
+    """A node with all its services and checks."""
 
     node: Node
     services: tuple[Service, ...]
@@ -52,7 +52,7 @@ class ListNodes(Query[list[Node]], frozen=True, tag="Catalog.ListNodes"):
 
 
 class ListServices(Query[dict[str, list[str]]], frozen=True, tag="Catalog.ListServices"):
-    """The names of all services, each with all tags that its instances have."""
+    """A query for all service names, each with the union of its instances' tags."""
 
     node_meta: dict[str, str] = msgspec.field(default_factory=dict)
 
@@ -75,7 +75,7 @@ def _has(node: Node | None, meta: Mapping[str, str]) -> bool:
 
 
 class Instances(Query[tuple[Instance, ...]], frozen=True, tag="Health.ServiceNodes"):
-    """Of a service, with the checks that say how each is: its own, and its node's."""
+    """A query for the instances of a service, each with its own checks and its node's."""
 
     name: str
 
@@ -86,7 +86,7 @@ class Instances(Query[tuple[Instance, ...]], frozen=True, tag="Health.ServiceNod
 
     def _find(self, store: Store) -> tuple[Instance, ...]:
         found = store[SERVICES].under(key_of(self.name.lower(), ""))
-        return tuple(_instance(store, one) for one in found)  # which nobody can change
+        return tuple(_instance(store, one) for one in found)  # immutable, so it can be cached
 
 
 def _instance(store: Store, one: Service) -> Instance:
@@ -98,7 +98,7 @@ def _instance(store: Store, one: Service) -> Instance:
 
 
 class Proxies(Query[tuple[Instance, ...]], frozen=True, tag="Health.ConnectNodes"):
-    """Through which a service is reached in somebody's mesh: its proxies, and instances that need none."""
+    """A query for a service's mesh endpoints: its Connect proxies and its Connect-native instances."""
 
     name: str
 
@@ -114,7 +114,7 @@ class Proxies(Query[tuple[Instance, ...]], frozen=True, tag="Health.ConnectNodes
 
 
 def _field(given: Mapping[str, Any], name: str) -> Any:
-    """Of an object that is kept as it was given."""
+    """Return a field of a free-form JSON object, ignoring case and underscores in its keys."""
     return next((value for key, value in given.items() if key.lower().replace("_", "") == name), None)
 
 
@@ -136,7 +136,7 @@ class Place(msgspec.Struct, frozen=True):
 
 
 class AtAddress(Query[Place | None], frozen=True, tag="Catalog.AtAddress"):
-    """The node of that address, or else a service."""
+    """A query for the node with an address, or else for a service with it."""
 
     address: str
 

@@ -1,4 +1,4 @@
-"""What clients register and deregister."""
+"""/v1/catalog/register and /v1/catalog/deregister: the request bodies and their handlers."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from splitbrain.impl.records import CRITICAL, Address, Check, Service
 from splitbrain.impl.requests import RequestFailed
 
 KINDS = ("", "connect-proxy", "mesh-gateway", "terminating-gateway", "ingress-gateway", "api-gateway")
-"""Of services: most are of none."""
+"""The valid service kinds. An ordinary service has the kind ""."""
 
 CHECKED_BY = ("HTTP", "TCP", "UDP", "GRPC", "TTL")
-"""What a check's definition may have, which is its type, too."""
+"""The keys of a check's definition that determine its type."""
 
 
 class GivenAddress(msgspec.Struct, frozen=True, rename="pascal"):
@@ -33,7 +33,7 @@ class GivenWeights(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class GivenService(msgspec.Struct, frozen=True, rename="pascal"):
-    """A service as it is registered in the catalog."""
+    """A service in the body of a catalog registration."""
 
     id: str = ""
     service: str = ""
@@ -57,7 +57,7 @@ class GivenService(msgspec.Struct, frozen=True, rename="pascal"):
     modify_index: int = 0
 
     def on(self, node: str) -> Service:
-        """Raises Impossible."""
+        """Convert the body to a `Service` on `node`. Raises Impossible if it is invalid."""
         if self.kind not in KINDS:
             raise Impossible(f"Invalid service kind {self.kind!r}: expected one of {', '.join(KINDS[1:])}")
         if not self.service:
@@ -105,7 +105,7 @@ class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
     modify_index: int = 0
 
     def on(self, node: str) -> Check:
-        """Raises Impossible."""
+        """Convert the body to a `Check` on `node`. Raises Impossible if it is invalid."""
         if self.node and self.node.lower() != node.lower():
             raise Impossible(f'check node "{self.node}" does not match node "{node}"')
         if not self.check_id and not self.name:
@@ -126,7 +126,7 @@ class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class GivenNode(msgspec.Struct, frozen=True, rename="pascal"):
-    """A node as transactions have it."""
+    """A node in the body of a transaction."""
 
     id: str = ""
     node: str = ""
@@ -140,7 +140,7 @@ class GivenNode(msgspec.Struct, frozen=True, rename="pascal"):
     modify_index: int = 0
 
     def row(self) -> Node:
-        """Raises Impossible."""
+        """Convert the body to a `Node`. Raises Impossible if its name or id is invalid."""
         _check_node(self.node, self.id)
         return Node(self.node, self.id.lower(), self.address, self.tagged_addresses, self.meta)
 
@@ -169,7 +169,8 @@ class GivenRegistration(msgspec.Struct, frozen=True, rename="pascal"):
     partition: str = ""
 
     def command(self) -> Register:
-        """Raises Impossible, in the order in which Consul looks."""
+        """Convert the body to a `Register` command. Raises Impossible for the error that Consul reports
+        first."""
         _check_node(self.node, self.id)
         if not self.address and not self.skip_node_update:
             raise Impossible("Must provide address if SkipNodeUpdate is not set")

@@ -1,4 +1,4 @@
-"""What clients are told."""
+"""The catalog's read endpoints, and Consul's JSON for nodes, services and checks."""
 
 from __future__ import annotations
 
@@ -88,8 +88,8 @@ def check_json(one: Check) -> dict[str, Any]:
 def encoded(
     exchange: Exchange, show: Callable[[Exchange, Instance], Mapping[str, Any]]
 ) -> Callable[[Instance], msgspec.Raw]:
-    """What `show` gives, as JSON: made once, for as long as nothing of the service changes."""
-    about = show, exchange.datacenter  # another one may have the very same instances
+    """Return a function that encodes `show`'s result as JSON, and caches it until the service changes."""
+    about = show, exchange.datacenter  # another datacenter may return the same cached instances
 
     def text(instance: Instance) -> msgspec.Raw:
         known = instance.texts.get(about)
@@ -101,7 +101,7 @@ def encoded(
 
 
 def _flat_json(exchange: Exchange, instance: Instance) -> dict[str, Any]:
-    """A service with its node, all in one object."""
+    """Return an instance in the format of /v1/catalog/service/: the node and the service in one object."""
     node, one = instance.node, instance.service
     return {
         "ID": node.id,
@@ -129,13 +129,13 @@ def _flat_json(exchange: Exchange, instance: Instance) -> dict[str, Any]:
 
 
 def node_meta(exchange: Exchange) -> dict[str, str]:
-    """What `?node-meta=key:value` asks for."""
+    """Parse the `?node-meta=key:value` parameters."""
     wanted = (text.partition(":") for text in exchange.values("node-meta"))
     return {name: value for name, _, value in wanted}
 
 
 async def wanted_instances(exchange: Exchange, instances: Sequence[Instance]) -> Sequence[Instance]:
-    """Those whose tags and whose nodes are as the parameters want them, sorted as these want it."""
+    """Filter instances by `?tag` and `?node-meta`, and sort them by `?near`."""
     meta, tags = node_meta(exchange), {tag.lower() for tag in exchange.values("tag")}
     if meta or tags:
         instances = [
@@ -192,11 +192,12 @@ async def _node_services(exchange: Exchange) -> Response:
 
 
 def named(exchange: Exchange, what: str) -> str:
-    """What the path asks for. Raises HttpError 400."""
+    """Return the node or service name in the request's path. Raises HttpError 400 if it is missing or
+    invalid."""
     name = parse_key(exchange.path)
     if not name:
         raise HttpError(400, f"Missing {what} name")
-    if "\0" in name:  # which stands between the parts of a key
+    if "\0" in name:  # NUL separates the parts of a row's key
         raise HttpError(400, f"Invalid {what} name")
     return name
 

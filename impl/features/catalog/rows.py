@@ -1,4 +1,4 @@
-"""What is registered: nodes, the services on them, and their checks; and how each is found."""
+"""The catalog's tables of nodes, services and checks, with their indexes and lookup functions."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from splitbrain.impl.records import Check, Service
 from splitbrain.impl.state import Schema, Store
 
 MEMBER_CHECK = "serfHealth"
-"""What gossip says of a node."""
+"""The id of the check that reflects a node's gossip status."""
 
 
 class Node(msgspec.Struct, frozen=True, array_like=True):
@@ -25,7 +25,7 @@ class Node(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Named(msgspec.Struct, frozen=True, array_like=True):
-    """By what a row of another table is found, too."""
+    """A row of a secondary index: it maps `key` to the `name` under which another table has the row."""
 
     key: str
     name: str
@@ -37,8 +37,8 @@ class Version(msgspec.Struct, frozen=True, array_like=True):
 
 
 DEPTH_MAX = 100
-"""Of what anybody may say of a service: more than the API takes. What is far deeper can be written down, and
-costs whoever reads it the connection."""
+"""The nesting limit for free-form fields of services and checks; the HTTP API accepts less. A much deeper
+value could be stored, but would fail to decode and close the reader's connection."""
 
 
 def is_too_deep(row: Service | Check) -> bool:
@@ -54,7 +54,7 @@ def _is_deeper(value: Any, than: int) -> bool:
 
 
 def key_of(*parts: str) -> str:
-    """Of parts that may have any character but this one."""
+    """Join the parts of a composite key with NUL, which no part may contain."""
     return "\0".join(parts)
 
 
@@ -72,11 +72,11 @@ CHECKS = Schema(
     watched=False,
 )
 CHECK_IDS = Schema("check-ids", Named, attrgetter("key"), watched=False)
-"""The id of the service that a check is of, by its node and its id."""
+"""The id of a check's service, by the check's node and id."""
 VERSIONS = Schema("catalog-versions", Version, attrgetter("key"))
 
 ALL_NODES, ALL_SERVICES, ALL_CHECKS, GONE = "nodes", "services", "checks", "gone"
-"""Versions of lists; and the last time that a node or a service was gone for good."""
+"""Keys in `VERSIONS`: one for each list, and `GONE` for the last removal of a node or service."""
 
 
 def version(store: Store, key: str) -> int:
@@ -85,7 +85,7 @@ def version(store: Store, key: str) -> int:
 
 
 def service(store: Store, node: str, id_: str) -> Service | None:
-    """The instance of that id on the node."""
+    """Return the service instance with this id on a node, or None."""
     named = store[SERVICE_IDS].get(key_of(node.lower(), id_.lower()))
     return None if named is None else store[SERVICES].get(key_of(named.name, node.lower(), id_.lower()))
 
@@ -96,7 +96,7 @@ def services_on(store: Store, node: str) -> list[Service]:
 
 
 def checks_on(store: Store, node: str) -> list[Check]:
-    """The node's own, and those of its services."""
+    """Return a node's own checks and those of its services."""
     return store[CHECKS].under(key_of(node.lower(), ""))
 
 
@@ -106,10 +106,10 @@ def check(store: Store, node: str, id_: str) -> Check | None:
 
 
 def same(old: Any, new: Any) -> bool:
-    """Whether two rows say the same, whenever they came."""
+    """Return whether `old` exists and equals `new`, ignoring their Raft indexes."""
     return old is not None and _bare(old) == _bare(new)
 
 
 def _bare(row: Any) -> Any:
-    """Without indexes."""
+    """Return a copy of a row with its Raft indexes set to 0."""
     return msgspec.structs.replace(row, create_index=0, modify_index=0)

@@ -1,7 +1,7 @@
-"""/v1/query: prepared queries, which find a service by a name of their own, and elsewhere if need be.
+"""/v1/query: prepared queries, which are stored service lookups that can fail over to other datacenters.
 
-`rows` are the queries, `templates` those that stand for many names; `execution` finds the instances, `api` is
-what clients say and are told. DNS answers NAME.query.consul by them (`impl.dns.answers`).
+`rows` stores them, `templates` expands those that match a name prefix, `execution` finds the instances, and
+`api` has the HTTP handlers. DNS uses them for NAME.query.consul (`impl.dns.answers`).
 """
 
 from splitbrain.impl.features.feature import Feature

@@ -1,4 +1,4 @@
-"""What clients say of prepared queries, and what they are told."""
+"""The HTTP handlers for prepared queries."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ async def _one(exchange: Exchange) -> Response:
                 raise HttpError(405, f"method {exchange.method} not allowed", (b"allow", b"GET"))
             return await handler(exchange, parse_key(exchange.path.removesuffix(ending)))
     id_ = parse_key(exchange.path).lower()
-    if len(id_) != 36:  # it may be a name
+    if len(id_) != 36:  # probably a name instead of an id
         raise RequestFailed("failed prepared query lookup: index error: UUID must be 36 characters")
     if exchange.method == "GET":
         reply = await exchange.ask(Get(id_))
@@ -85,7 +85,7 @@ async def _execute(exchange: Exchange, name: str) -> Response:
 
 
 def _client(exchange: Exchange) -> str:
-    """The client's address, as the first proxy has seen it."""
+    """Return the client's IP address: the first in X-Forwarded-For, or else the connection's."""
     headers = dict(exchange.headers)
     forwarded = headers.get(b"x-forwarded-for", b"").decode(errors="replace").split(",")[0].strip()
     try:

@@ -1,12 +1,12 @@
-"""Prepared queries, executed: who is well here, or else in another datacenter.
+"""Executes prepared queries: finds healthy instances in this datacenter, or fails over to others.
 
 Rules (Consul: agent/consul/prepared_query_endpoint.go)
 ------------------------------------------------------
-1. Instances come in any order; or the nearest first, to the node that the client names, or else the query. If
-   that is one of them it is the very first.
-2. If nobody is well here, other datacenters are asked, one after another: the nearest ones, then those that
-   the query names. One that nobody knows is skipped, one that fails too, and none is asked twice.
-3. Who is asked for another datacenter does not ask on.
+1. Instances are shuffled, or sorted by distance from the node that the client or else the query names. An
+   instance on that node comes first.
+2. If no local instance is healthy, other datacenters are tried in turn: the nearest ones, then those that the
+   query names. Unknown and failing datacenters are skipped, and none is tried twice.
+3. A datacenter that handles a failover does not fail over further.
 """
 
 from __future__ import annotations
@@ -26,42 +26,42 @@ from splitbrain.impl.requests import Inquiry, Options, Reply, RequestFailed, Sta
 from splitbrain.impl.state import Query, Store
 
 ANSWER_SECONDS = 2.0
-"""A datacenter that takes longer has just been cut off, for all that its neighbours know."""
+"""The timeout for each failover. A slower datacenter is assumed to be partitioned."""
 OWN_PLACES = 10
-"""The node that all are to be near is looked for among so many."""
+"""How many of the first results are searched for an instance on the `near` node."""
 
 log = logging.getLogger("agent.prepared_query")
 
 
 class Asked(msgspec.Struct, frozen=True):
-    """How somebody wants a query executed."""
+    """The parameters of one execution of a prepared query."""
 
     name: str
-    """Or its id."""
+    """The query's name or id."""
     agent: str
-    """The node whose agent was asked; empty if it is of another datacenter, where others have its name."""
+    """The node of the agent that received the request; empty if that agent is in another datacenter."""
     address: str
-    """The client's."""
+    """The client's IP address."""
     chance: str
-    """Decides the order, so that a server with the same state gives the same answer."""
+    """The seed for shuffling, so that servers with the same state give the same result."""
     near: str = ""
-    """A node, `_agent` or `_ip`; empty: as the query has it."""
+    """A node name, `_agent` or `_ip`; empty to use the query's setting."""
     limit: int = 0
 
 
 class Found(msgspec.Struct, frozen=True):
-    """What came of it."""
+    """The result of executing a prepared query."""
 
     query: PreparedQuery
-    """A template is filled in."""
+    """The query that was executed. A template is already rendered."""
     instances: tuple[Instance, ...]
     datacenter: str = ""
     failovers: int = 0
-    """How many others were asked."""
+    """How many other datacenters were tried."""
 
 
 class Resolve(Query[PreparedQuery | None], frozen=True, tag="PreparedQuery.Explain"):
-    """The query that a name or an id stands for."""
+    """A query that resolves a name or id to a prepared query, rendering it if it is a template."""
 
     name: str
 
@@ -73,7 +73,7 @@ class Resolve(Query[PreparedQuery | None], frozen=True, tag="PreparedQuery.Expla
 
 
 class FindHere(Query[Found | None], frozen=True, tag="PreparedQuery.ExecuteHere"):
-    """In this datacenter."""
+    """A query that executes a prepared query in this datacenter, without failover."""
 
     asked: Asked
 
@@ -85,12 +85,12 @@ class FindHere(Query[Found | None], frozen=True, tag="PreparedQuery.ExecuteHere"
         instances = find(store, query.service, asked.chance)
         near = _node_that_is_meant(store, asked, query)
         instances = _nearest_first(store, near, instances) if near else instances
-        told = msgspec.structs.replace(query, token="")  # anybody on the server port may ask
+        told = msgspec.structs.replace(query, token="")  # any peer on the server port may send this query
         return 0, Found(told, tuple(instances[: asked.limit] if asked.limit > 0 else instances))
 
 
 class FindThere(Query[tuple[Instance, ...]], frozen=True, tag="PreparedQuery.ExecuteRemote"):
-    """For another datacenter, which has the query."""
+    """A query that finds instances on behalf of another datacenter, whose prepared query failed over."""
 
     wanted: Wanted
     chance: str
@@ -102,7 +102,7 @@ class FindThere(Query[tuple[Instance, ...]], frozen=True, tag="PreparedQuery.Exe
 
 
 def find(store: Store, wanted: Wanted, chance: str) -> list[Instance]:
-    """Those that are wanted and well, in any order."""
+    """Return the healthy instances that match `wanted`, shuffled with the seed `chance`."""
     ignored = wanted.ignore_check_ids or ()
     bad = (catalog.CRITICAL, catalog.WARNING) if wanted.only_passing else (catalog.CRITICAL,)
     tags = {tag.lower() for tag in wanted.tags or ()}
@@ -150,11 +150,12 @@ def _nearest_first(store: Store, near: str, instances: list[Instance]) -> list[I
 
 
 class Execute(Inquiry[Reply[Found | None]], frozen=True, tag="PreparedQuery.Execute"):
-    """Here, or else elsewhere; None if there is no such query."""
+    """A request to execute a prepared query, with failover. The result is None if the query does not
+    exist."""
 
     asked: Asked
     options: Options
-    """How fresh the answer has to be, here and there."""
+    """The consistency mode and token for the local and the remote lookups."""
 
     async def answer(self, server: Standing) -> Reply[Found | None]:
         reply = await server.request(FindHere(self.asked), self.options)
@@ -164,14 +165,15 @@ class Execute(Inquiry[Reply[Found | None]], frozen=True, tag="PreparedQuery.Exec
         if not found.instances:
             _, own = Resolve(self.asked.name).answer(server.driver.machine.store)
             options = self.options
-            if own is not None and own.token:  # which no other agent has told us
+            if own is not None and own.token:  # `FindHere` strips the token, so read it from the local state
                 options = msgspec.structs.replace(options, token=own.token)
             found = await fail_over(server, found, self.asked, options)
         return msgspec.structs.replace(reply, result=found)
 
 
 async def fail_over(server: Standing, found: Found, asked: Asked, options: Options) -> Found:
-    """What other datacenters have."""
+    """Try the query's failover datacenters in turn, and return the first result that has instances, if
+    any."""
     failover, known = found.query.service.failover, server.datacenters()
     request = FindThere(found.query.service, asked.chance, asked.limit)
     for datacenter in set(failover.named) - {*known, found.datacenter}:

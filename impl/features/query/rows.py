@@ -1,4 +1,5 @@
-"""Prepared queries as they are kept, and as clients define and see them: the names are Consul's JSON."""
+"""The table of prepared queries, with its commands and queries. The rows use the field names of Consul's
+JSON."""
 
 from __future__ import annotations
 
@@ -18,7 +19,7 @@ from splitbrain.impl.state import Command, Query, Schema, Store
 UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 
 NAME_MAX = 1024
-"""Of a query. Templates are looked for by each beginning of a name."""
+"""The longest query name. It bounds the lookup of templates, which tries every prefix of a name."""
 
 META_KEY = re.compile(r"[A-Za-z0-9_-]{1,128}")
 META_PAIRS_MAX = 64
@@ -34,7 +35,7 @@ class Target(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class Failover(msgspec.Struct, frozen=True, rename="pascal"):
-    """Where else to look if nobody is well here, in this order."""
+    """The datacenters to try if no local instance is healthy: the nearest ones first, then the named ones."""
 
     nearest_n: int = 0
     datacenters: tuple[str, ...] | None = None
@@ -46,16 +47,16 @@ class Failover(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 class Wanted(msgspec.Struct, frozen=True, rename="pascal"):
-    """Which instances of which service."""
+    """The service that a prepared query looks up, and the filters for its instances."""
 
     service: str = ""
     failover: Failover = Failover()
     only_passing: bool = False
-    """None with a warning either."""
+    """Whether to exclude instances with a warning, as well as critical ones."""
     ignore_check_ids: tuple[str, ...] | None = msgspec.field(name="IgnoreCheckIDs", default=None)
     near: str = ""
     tags: tuple[str, ...] | None = None
-    """All of them; of those that begin with "!", none."""
+    """The tags that an instance must have. A leading "!" marks one that it must not have."""
     node_meta: dict[str, str] | None = None
     service_meta: dict[str, str] | None = None
     connect: bool = False
@@ -70,7 +71,7 @@ class PreparedQuery(msgspec.Struct, frozen=True, rename="pascal"):
     id: str = msgspec.field(name="ID", default="")
     name: str = ""
     session: str = ""
-    """It goes with this one, if one is given."""
+    """The id of a session whose end deletes the query; empty for none."""
     token: str = ""
     template: Template = Template()
     service: Wanted = Wanted()
@@ -79,7 +80,7 @@ class PreparedQuery(msgspec.Struct, frozen=True, rename="pascal"):
     modify_index: int = 0
 
     def rendered(self, name: str) -> PreparedQuery:
-        """For somebody who has asked for that name, if this is a template. Raises ValueError."""
+        """Return this query with its template rendered for `name`, if it is a template. Raises ValueError."""
         if not self.template.type:
             return self
         service = templates.fill(self.template, self.name, name, self.service)
@@ -88,7 +89,7 @@ class PreparedQuery(msgspec.Struct, frozen=True, rename="pascal"):
 
 QUERIES = Schema("prepared-queries", PreparedQuery, attrgetter("id"))
 KEYS = Schema("prepared-query-keys", Named, attrgetter("key"), watched=False)
-"""The id of a query by its name, and if it is a template by what names begin with; and by its session."""
+"""The index of query ids by name, by template prefix, and by session."""
 
 
 def _named(name: str) -> str:
@@ -106,8 +107,10 @@ def keys_of(query: PreparedQuery) -> list[str]:
 
 
 def resolve(store: Store, name: str) -> PreparedQuery | None:
-    """The query of that id or name, or else the template whose name is the longest beginning of it, filled
-    in. Raises ValueError."""
+    """Return the query with this id or name, or else the rendered template with the longest matching prefix.
+
+    Raises ValueError if a template is requested by id or cannot be rendered.
+    """
     query = store[QUERIES].get(name.lower())
     if query is not None:
         if query.template.type:
@@ -121,7 +124,7 @@ def resolve(store: Store, name: str) -> PreparedQuery | None:
 
 
 def objection(query: PreparedQuery) -> str:
-    """What is wrong with it, whatever else there is; "" if nothing is."""
+    """Validate a query without using the state. Returns Consul's error message, or "" if it is valid."""
     service, failover = query.service, query.service.failover
     if not (query.name or query.template.type or query.session):
         return "Invalid prepared query: Must be bound to a session"
@@ -173,7 +176,7 @@ def _wrong_ttl(ttl: str) -> str:
 
 
 class Put(Command[str], frozen=True, tag="put-query"):
-    """Why that is impossible, in Consul's words; or nothing."""
+    """A command that creates or updates a prepared query. Returns Consul's error message, or ""."""
 
     query: PreparedQuery
     is_new: bool
@@ -200,7 +203,7 @@ def missing(id_: str) -> str:
 
 
 def _conflict(store: Store, query: PreparedQuery) -> str:
-    """With another one, or with a session that has ended."""
+    """Return an error message if the query's name is taken or its session has ended, and "" otherwise."""
 
     def is_taken(key: str) -> bool:
         other = store[KEYS].get(key)
@@ -224,7 +227,7 @@ def _remove(store: Store, index: int, query: PreparedQuery) -> None:
 
 
 class Remove(Command[str], frozen=True, tag="remove-query"):
-    """Likewise."""
+    """A command that deletes a prepared query. Returns Consul's error message, or ""."""
 
     id: str
 

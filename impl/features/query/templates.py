@@ -1,11 +1,11 @@
-"""Templates: one query for all names that begin alike, with parts of the name in it.
+"""Prepared query templates, which match every name with a given prefix and interpolate parts of that name.
 
-${name.full}, ${name.prefix}, ${name.suffix}    what was asked for, the template's own name, and the rest
-${match(1)}                                     what the first group of the template's Regexp has found
-${agent.segment}                                always empty: there are no segments
-$$                                              a dollar
+    ${name.full}, ${name.prefix}, ${name.suffix}    the requested name, the template's name, and the rest
+    ${match(1)}                                     the first group that the template's Regexp matched
+    ${agent.segment}                                always empty: there are no segments
+    $$                                              a dollar sign
 
-Consul knows the rest of a whole language besides (https://github.com/hashicorp/hil), which is refused here.
+Consul accepts a whole expression language (https://github.com/hashicorp/hil); the rest of it is refused here.
 
 Source: Consul, agent/consul/prepared_query/template.go.
 """
@@ -28,13 +28,16 @@ _PART = re.compile(r"\$\$|\$\{\s*(?:(?P<variable>[\w.]+)|match\(\s*(?P<group>\d+
 
 class Template(msgspec.Struct, frozen=True, rename="pascal"):
     type: str = ""
-    """Empty: the query is no template."""
+    """The template's type; empty if the query is not a template."""
     regexp: str = ""
     remove_empty_tags: bool = False
 
 
 def fill(template: Template, prefix: str, name: str, service: Filled) -> Filled:
-    """What the service's texts are for that name. Raises ValueError, for any name if for one."""
+    """Return `service` with all its strings interpolated for `name`.
+
+    Raises ValueError if the template is invalid, which does not depend on the name.
+    """
     if template.type != NAME_PREFIX_MATCH:
         raise ValueError(f"Bad Template.Type '{template.type}'")
     try:
