@@ -1,10 +1,11 @@
-"""The commands, one file each.
+"""proconsul's subcommands, one module each.
 
-A file is named after its command, with `_` for a space or a dash, and has COMMANDS. `kv.py` has "kv get" and
-all others of "kv"; `operator_raft.py` has those of "operator raft". Nothing else has to know of it.
+A module is named after its command, with `_` for a space or a dash, and defines COMMANDS. `kv.py` has "kv
+get" and the other "kv" commands; `operator_raft.py` has those of "operator raft". Modules are discovered by
+name, so a new one needs no registration.
 
-Only the files of the command that was typed are loaded: an agent has no use for a client, and a client
-has none for an agent.
+Only the modules of the command being run are imported: an agent does not load the client's code, nor a client
+the agent's.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from splitbrain.impl.commands._base import (
 
 
 def commands(word: str = "") -> dict[str, Command]:
-    """Those that begin with this word, or all, by name."""
+    """Return the commands whose first word is `word`, or all commands, by name."""
     stem = word.replace("-", "_")
     modules = (one.name for one in pkgutil.iter_modules(__path__) if not one.name.startswith("_"))
     found: Iterable[Command] = (
@@ -43,13 +44,13 @@ def commands(word: str = "") -> dict[str, Command]:
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Run the command that is named; returns the exit code."""
+    """Run the command that the arguments name, and return its exit code."""
     words = ["version"] if arguments in (["-v"], ["-version"], ["--version"]) else list(arguments)
     if not words or words[0] in HELP or words[0] == "help":
         (say if words else complain)(_listed(commands(), ""))
         return DONE if words else NO_SUCH_COMMAND
     known = commands(words[0])
-    # The longest name: "operator" is one, and "operator raft" as well.
+    # Match the longest name: both "operator" and "operator raft" are commands.
     for size in range(len(words), 0, -1):
         command = known.get(" ".join(words[:size]))
         if command is not None:
@@ -76,15 +77,15 @@ def _run(command: Command, arguments: Sequence[str]) -> int:
     except Refused as error:
         complain(str(error))
         return NOT_DONE
-    except BrokenPipeError:  # `proconsul kv get -recurse | head`: the reader has seen enough
+    except BrokenPipeError:  # the reader closed the pipe, as in `proconsul kv get -recurse | head`
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return NOT_DONE
     except KeyboardInterrupt:
-        return 130  # as a shell has it
+        return 130  # the shell's convention for SIGINT
 
 
 def _listed(known: dict[str, Command], group: str) -> str:
-    """The commands right below a group, each with a line."""
+    """Format the direct subcommands of `group` for the help text, one per line."""
     inner = {
         name: command for name, command in known.items() if name.rpartition(" ")[0] == group and name != group
     }

@@ -1,4 +1,4 @@
-"""What the commands of `proconsul acl` have in common: things found by parts of their ids, and shown.
+"""Helpers for the `proconsul acl` commands: resolving id prefixes and names, and formatting output.
 
 Source: Consul, command/acl/acl_helpers.go and the formatters beside it.
 """
@@ -20,7 +20,7 @@ KNOWN = {
     "token": {"anonymous": "00000000-0000-0000-0000-000000000002"},
     "policy": {"global-management": "00000000-0000-0000-0000-000000000001"},
 }
-"""Ids that have a name, by the kinds of things."""
+"""The ids of the built-in objects, by kind and name."""
 
 LISTS = {"token": "tokens", "policy": "policies", "role": "roles"}
 
@@ -37,7 +37,7 @@ def group(name: str, summary: str) -> Command:
 
 
 def trying(what: str, do: Callable[[], Result]) -> Result:
-    """Raises Refused, which says what could not be done."""
+    """Call `do` and return its result. If it raises Refused, prefix the message with `what`."""
     try:
         return do()
     except Refused as error:
@@ -45,7 +45,7 @@ def trying(what: str, do: Callable[[], Result]) -> Result:
 
 
 def whole_id(client: Client, kind: str, part: str) -> str:
-    """The id that begins so. Raises Refused."""
+    """Expand an id prefix or a built-in name to the full id. Raises Refused unless exactly one id matches."""
     known = KNOWN.get(kind, {}).get(part)
     if known is not None or len(part) == 36:
         return known or part
@@ -60,7 +60,7 @@ def whole_id(client: Client, kind: str, part: str) -> str:
 
 
 def named_id(client: Client, kind: str, given: Given) -> str:
-    """What `-id` or `-name` mean. Raises Refused."""
+    """Return the id of the policy or role that `-id` or `-name` selects. Raises Refused if there is none."""
     if not (given["id"] or given["name"]):
         raise Refused("Must specify either the -id or -name parameters")
 
@@ -76,7 +76,7 @@ def named_id(client: Client, kind: str, given: Given) -> str:
 
 
 def deletion(kind: str) -> Callable[[Given], None]:
-    """What `acl KIND delete` does."""
+    """Return the implementation of `acl KIND delete`."""
 
     def delete(given: Given) -> None:
         given.only(0)
@@ -89,7 +89,10 @@ def deletion(kind: str) -> Callable[[Given], None]:
 
 
 def content(source: str) -> str:
-    """Itself, or what is in a file (`@FILE`) or on standard input (`-`). Raises Refused."""
+    """Return an argument's text: from a file for `@FILE`, from standard input for `-`, or else as given.
+
+    Raises Refused if the file cannot be read.
+    """
     if source == "-":
         return sys.stdin.read()
     if not source.startswith("@"):
@@ -100,11 +103,11 @@ def content(source: str) -> str:
         raise Refused(f"Failed to read file: {error}") from error
 
 
-# --- What somebody is to have
+# --- Parsing links and identities
 
 
 def linked(client: Client, kind: str, given: Given, prefix: str = "") -> list[Thing]:
-    """What `-policy-id` and `-policy-name` say, or those of roles. Raises Refused."""
+    """Return the links that the flags `-KIND-id` and `-KIND-name` give. Raises Refused for an unknown id."""
     links = [{"Name": name} for name in given[f"{prefix}{kind}-name"]]
     for part in given[f"{prefix}{kind}-id"]:
         try:
@@ -115,7 +118,7 @@ def linked(client: Client, kind: str, given: Given, prefix: str = "") -> list[Th
 
 
 def service_identities(texts: Sequence[str]) -> list[Thing]:
-    """Of SERVICE or SERVICE:DATACENTER1,DATACENTER2. Raises Refused."""
+    """Parse values of the form SERVICE or SERVICE:DATACENTER1,DATACENTER2. Raises Refused."""
     found: list[Thing] = []
     for text in texts:
         name, colon, datacenters = text.partition(":")
@@ -126,7 +129,7 @@ def service_identities(texts: Sequence[str]) -> list[Thing]:
 
 
 def node_identities(texts: Sequence[str]) -> list[Thing]:
-    """Of NODE:DATACENTER. Raises Refused."""
+    """Parse values of the form NODE:DATACENTER. Raises Refused."""
     found = []
     for text in texts:
         name, _, datacenter = text.partition(":")
@@ -151,11 +154,11 @@ def identity_flags(prefix: str = "") -> tuple[Flag, Flag]:
     )
 
 
-# --- Showing
+# --- Output
 
 
 def show(given: Given, value: Any, pretty: Callable[[Any, bool], Iterator[str]]) -> None:
-    """`pretty` gives lines."""
+    """Print `value` as JSON or, by default, as the lines that `pretty` yields."""
     if given.json():
         say(json.dumps(value, indent=4, ensure_ascii=False))
     else:
@@ -169,7 +172,7 @@ def about_meta(thing: Mapping[str, Any], width: int) -> Iterator[str]:
 
 
 def about_links(thing: Mapping[str, Any]) -> Iterator[str]:
-    """What it has: policies, roles and identities."""
+    """Yield the lines that list the policies, roles and identities of a token or role."""
     for kind in ("Policies", "Roles"):
         if thing.get(kind):
             yield f"{kind}:"
@@ -186,7 +189,7 @@ def about_links(thing: Mapping[str, Any]) -> Iterator[str]:
 
 
 def time(text: str) -> str:
-    """As Go prints one that JSON has."""
+    """Reformat an RFC 3339 timestamp as Go prints a time."""
     found = re.fullmatch(r"(.{19})(\.\d+)?(Z|.\d\d:\d\d)", text)
     if found is None:
         return text

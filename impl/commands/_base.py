@@ -1,9 +1,8 @@
-"""What a command is: its name, its flags, and what it does. `impl.commands` has them all.
+"""The types that define a command and its flags, and helpers for its output.
 
 Flags come before the arguments, as in Consul (`impl.formats.flags`).
 
-Exit codes are Consul's: 0 if it is done, 1 if it is not, for whatever reason, and 127 if there is no such
-command.
+Exit codes are Consul's: 0 for success, 1 for any failure, and 127 for an unknown command.
 """
 
 from __future__ import annotations
@@ -26,30 +25,31 @@ WIDTH = 100
 
 
 class WrongCommand(Exception):
-    """The command line makes no sense: the text says which word of it, and what is expected."""
+    """An invalid command line. The message names the wrong argument and what is expected."""
 
 
 class HelpWanted(Exception):
-    """One of the flags asks for the usage."""
+    """The command line has a help flag."""
 
 
 class Refused(Exception):
-    """The command cannot be done: the text says why."""
+    """A command failed. The message says why."""
 
 
 @dataclass(frozen=True, slots=True)
 class Flag:
-    """One flag. Its default says what it takes."""
+    """The definition of one flag. The type of its default determines the type of its value."""
 
     name: str
     about: str
     default: str | int | bool | tuple[str, ...] | None = ""
-    """False: a switch. An int: a whole number. (): may be given several times. None: a text, or not given."""
+    """The default: a bool for a switch, an int for an integer, () for a repeatable flag, and None for a
+    string whose absence must be detected."""
     value: str = "value"
-    """What it takes, for people."""
+    """The placeholder for the value in the help text."""
 
     def read(self, text: str) -> str | int | bool:
-        """Raises WrongCommand."""
+        """Convert the flag's text to its value. Raises WrongCommand if it is invalid."""
         if isinstance(self.default, bool):
             try:
                 return parse_switch(text)
@@ -68,31 +68,32 @@ FORMAT = Flag("format", "pretty, for people, or json, for programs.", "pretty", 
 
 @dataclass(frozen=True, slots=True)
 class Given:
-    """What somebody has typed behind a command's name."""
+    """The parsed flags and positional arguments of a command."""
 
     flags: Mapping[str, Any]
-    """All that the command has: as given, or by default."""
+    """The value of every flag of the command, including defaults."""
     words: Sequence[str]
-    """The arguments."""
+    """The positional arguments."""
 
     def __getitem__(self, flag: str) -> Any:
         return self.flags[flag]
 
     def seconds(self, flag: str) -> float:
-        """Of a flag that takes a duration. Raises WrongCommand."""
+        """Return the value of a duration flag in seconds. Raises WrongCommand if it is invalid."""
         try:
             return parse_duration(self.flags[flag]) / 1e9
         except ValueError as error:
             raise WrongCommand(f"-{flag}: {error}") from None
 
     def json(self) -> bool:
-        """Whether a program will read the answer: of commands with FORMAT. Raises WrongCommand."""
+        """Return whether `-format` selects JSON output. Raises WrongCommand for an unknown format."""
         if self.flags["format"] not in ("json", "pretty"):
             raise WrongCommand(f"Unknown format: {self.flags['format']}: it is neither pretty nor json")
         return bool(self.flags["format"] == "json")
 
     def only(self, least: int = 0, most: int | None = None) -> Sequence[str]:
-        """The arguments, if there are so many. Raises WrongCommand."""
+        """Return the positional arguments. Raises WrongCommand unless there are `least`, or `least` to
+        `most`."""
         most = least if most is None else most
         if len(self.words) < least:
             raise WrongCommand(f"Missing arguments: expected {least}, got {len(self.words)}")
@@ -103,21 +104,21 @@ class Given:
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """One command, or a group of them if it has nothing to run."""
+    """The definition of one command, or of a group of commands if `run` is None."""
 
     name: str
-    """All words of it: "kv get"."""
+    """The full name, such as "kv get"."""
     summary: str
-    """One line, for the list of commands."""
+    """The one-line description in the list of commands."""
     run: Callable[[Given], int | None] | None = None
-    """Returns the exit code, or None for 0. Raises WrongCommand or Refused."""
+    """The implementation. It returns the exit code (None for 0), or raises WrongCommand or Refused."""
     arguments: str = ""
-    """What it takes besides flags, for people."""
+    """The positional arguments as shown in the usage line."""
     about: str = ""
-    """More than the summary says."""
+    """The description in the command's help text. The default is the summary."""
     flags: tuple[Flag, ...] = ()
     typed: bool = False
-    """Whether it reads its flags itself: it is given all words as they were typed."""
+    """Whether the command parses its own flags, and so gets its arguments unchanged."""
 
     def usage(self) -> str:
         options = " [options]" if self.flags else ""
@@ -132,7 +133,7 @@ class Command:
         return "\n".join(lines)
 
     def given(self, arguments: Iterable[str]) -> Given:
-        """What the words behind the command's name say. Raises WrongCommand or HelpWanted."""
+        """Parse the arguments that follow the command's name. Raises WrongCommand or HelpWanted."""
         if self.typed:
             return Given({}, list(arguments))
         known = {flag.name: flag for flag in self.flags}
@@ -153,7 +154,7 @@ class Command:
 
 
 def say(text: str | bytes) -> None:
-    """To standard output, at once: somebody may be reading along."""
+    """Write a line to standard output, and flush it for readers of a stream."""
     encoded = text.encode(errors="surrogateescape") if isinstance(text, str) else text
     sys.stdout.flush()
     sys.stdout.buffer.write(encoded + b"\n")
@@ -165,7 +166,10 @@ def complain(text: str) -> None:
 
 
 def content(argument: str) -> bytes:
-    """What an argument means that may be `@file`, or `-` for standard input. Raises Refused."""
+    """Return an argument's bytes: from a file for `@file`, from standard input for `-`, or else as given.
+
+    Raises Refused if the file cannot be read.
+    """
     try:
         if argument == "-":
             return sys.stdin.buffer.read()
@@ -177,7 +181,7 @@ def content(argument: str) -> bytes:
 
 
 def pairs(given: Sequence[str], flag: str) -> dict[str, str]:
-    """`key=value`, several times. Raises WrongCommand."""
+    """Parse the `key=value` values of a repeatable flag into a dict. Raises WrongCommand."""
     found = {}
     for one in given:
         name, equals, value = one.partition("=")
@@ -188,7 +192,7 @@ def pairs(given: Sequence[str], flag: str) -> dict[str, str]:
 
 
 def table(rows: Sequence[Sequence[str]], gap: int = 2) -> str:
-    """In columns."""
+    """Format rows as left-aligned columns."""
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     return "\n".join(
         (" " * gap).join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()

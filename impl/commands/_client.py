@@ -1,6 +1,7 @@
-"""A running agent, as commands ask it: the flags and variables that name it, and its API.
+"""The HTTP client that commands use to call an agent, and the flags and environment variables that configure
+it.
 
-Flags, variables and which of them win are Consul's (command/flags/http.go, api/api.go).
+The flags, the variables and their precedence are Consul's (command/flags/http.go, api/api.go).
 """
 
 from __future__ import annotations
@@ -40,52 +41,52 @@ SERVER_FLAGS = (
     Flag("stale", "Let any server answer. The answer may be stale.", False),
 )
 HTTP_FLAGS = (*CLIENT_FLAGS, *SERVER_FLAGS)
-"""Of nearly every command: `flags=(..., *HTTP_FLAGS)`."""
+"""The flags that nearly every command has: `flags=(..., *HTTP_FLAGS)`."""
 
 PATIENCE_SECONDS = 60.0
-"""How long an agent may take to answer. One that is paused answers never."""
+"""The default timeout for a response. A paused agent would never respond."""
 
 TRUE, FALSE = ("1", "t", "true"), ("0", "f", "false")
 
 
 class Silent(Refused):
-    """No agent answers, or not to the end."""
+    """The agent could not be reached, or its response was cut short."""
 
 
 class Answered(Refused):
-    """The agent answers with an error."""
+    """The agent responded with an error status."""
 
     def __init__(self, status: int, text: str, index: int = 0) -> None:
         super().__init__(f"Unexpected response code: {status} ({text})")
         self.status = status
         self.text = text
         self.index = index
-        """What is not there may come: see `Answer.index`."""
+        """The response's X-Consul-Index. A 404 has one too, so a watch can wait for the key to appear."""
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What an agent has sent."""
+    """A successful HTTP response from the agent."""
 
     headers: Message
     body: bytes
 
     @property
     def json(self) -> Any:
-        """None if there is nothing."""
+        """The decoded JSON body, or None if the body is empty."""
         return json.loads(self.body) if self.body else None
 
     @property
     def index(self) -> int:
-        """To wait for another answer from: `index=`."""
+        """The X-Consul-Index header, to pass as `index=` in the next blocking query."""
         return int(self.headers.get("X-Consul-Index") or 0)
 
 
 class Client:
-    """Of the agent that flags and variables name."""
+    """An HTTP client for the agent that the flags and environment variables select."""
 
     def __init__(self, given: Given) -> None:
-        """Raises Refused if a file cannot be read, or the address not be understood."""
+        """Configure the client. Raises Refused if a file cannot be read or the address is invalid."""
         flags = given.flags
 
         def named(flag: str, variable: str) -> str:
@@ -120,14 +121,15 @@ class Client:
             )
 
     def ask(self, method: str, path: str, body: Any = None, **query: Any) -> Any:
-        """The answer's JSON, or None if it has none.
+        """Send a request, and return the decoded JSON response, or None if it is empty.
 
-        A body that is no bytes is sent as JSON. In the query, a name without a value has "", one that is
-        given several times has a list, and one with None is left out. Raises Answered or Silent."""
+        A body other than bytes is sent as JSON. In `query`, "" gives a parameter without a value, a list
+        repeats the parameter, and None omits it. Raises Answered or Silent.
+        """
         return self.send(method, path, body, **query).json
 
     def find(self, path: str, **query: Any) -> Any:
-        """The same with GET, or None if there is no such thing."""
+        """Send a GET request, and return the decoded JSON response, or None for status 404."""
         try:
             return self.ask("GET", path, **query)
         except Answered as error:
@@ -143,7 +145,7 @@ class Client:
         patience: float | None = PATIENCE_SECONDS,
         **query: Any,
     ) -> Answer:
-        """Raises Answered or Silent."""
+        """Send a request, and return the complete response. Raises Answered or Silent."""
         response = self.open(method, path, body, patience, **query)
         try:
             return Answer(response.headers, response.read())
@@ -160,7 +162,7 @@ class Client:
         patience: float | None = PATIENCE_SECONDS,
         **query: Any,
     ) -> http.client.HTTPResponse:
-        """An answer that is still to be read. Raises Answered or Silent."""
+        """Send a request, and return the response with its body unread. Raises Answered or Silent."""
         if body is not None and not isinstance(body, bytes) and not hasattr(body, "read"):
             body = json.dumps(body).encode()
         asked = {name: value for name, value in {**self._query, **query}.items() if value is not None}
@@ -188,7 +190,7 @@ class Client:
 
 
 class _Connection(http.client.HTTPConnection):
-    """By TCP, TLS or a socket in the file system."""
+    """An HTTP connection over TCP, TLS or a Unix socket."""
 
     def reach(self, path: str, tls: ssl.SSLContext | None, server_name: str) -> None:
         self._path, self._tls, self._server_name = path, tls, server_name
@@ -206,7 +208,10 @@ class _Connection(http.client.HTTPConnection):
 
 
 def _token(given: Given) -> str:
-    """What the flags say comes first, and each time the file. Raises Refused."""
+    """Return the ACL token. Flags override the environment, and in each a token file overrides a token.
+
+    Raises Refused if the token file cannot be read.
+    """
     environment = os.environ
     for file, token in (
         (given.flags.get("token-file"), given.flags.get("token")),
@@ -225,7 +230,7 @@ def _token(given: Given) -> str:
 
 
 def _tls(ca_file: str, ca_path: str, certificate: str, key: str) -> ssl.SSLContext:
-    """Raises Refused."""
+    """Return the client's TLS context. Raises Refused if a certificate or key cannot be loaded."""
     if bool(certificate) is not bool(key):
         raise Refused("-client-cert and -client-key must be given together")
     try:
@@ -235,7 +240,7 @@ def _tls(ca_file: str, ca_path: str, certificate: str, key: str) -> ssl.SSLConte
                 context.load_verify_locations(path)
         if certificate:
             context.load_cert_chain(certificate, key)
-    except OSError as error:  # ssl.SSLError is one
+    except OSError as error:  # includes ssl.SSLError
         files = ", ".join(name for name in (ca_file, ca_path, certificate, key) if name)
         raise Refused(f"{files}: {error.strerror or error}") from error
     if os.environ.get("CONSUL_HTTP_SSL_VERIFY", "").lower() in FALSE:

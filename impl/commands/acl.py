@@ -1,4 +1,4 @@
-"""`proconsul acl bootstrap` and `acl set-agent-token`; the others of "acl" have files of their own.
+"""`proconsul acl bootstrap` and `acl set-agent-token`. The other `acl` commands have their own modules.
 
 Source: Consul, command/acl/bootstrap, command/acl/agenttokens.
 """
@@ -27,7 +27,7 @@ def _bootstrap(given: Given) -> None:
         body = {"BootstrapSecret": secret}
     client = Client(given)
     made = trying("Failed ACL bootstrapping", lambda: client.ask("PUT", "/v1/acl/bootstrap", body))
-    del made["ID"]  # the secret once more
+    del made["ID"]  # a duplicate of SecretID
     show(given, made, about_token)
 
 

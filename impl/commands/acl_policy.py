@@ -1,4 +1,4 @@
-"""`proconsul acl policy`: make, change and show policies.
+"""`proconsul acl policy`: create, read, update, delete and list policies.
 
 Source: Consul, command/acl/policy.
 """

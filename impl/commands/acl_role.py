@@ -1,4 +1,4 @@
-"""`proconsul acl role`: make, change and show roles.
+"""`proconsul acl role`: create, read, update, delete and list roles.
 
 Source: Consul, command/acl/role.
 """
@@ -36,7 +36,7 @@ def _about_all(roles: Sequence[Mapping[str, Any]], meta: bool) -> Iterator[str]:
 
 
 def _given(client: Client, given: Given) -> Thing:
-    """What the flags say that it has."""
+    """Return the role's policies and identities from the flags, as JSON fields."""
     return {
         "Policies": acl.linked(client, "policy", given),
         "ServiceIdentities": acl.service_identities(given["service-identity"]),

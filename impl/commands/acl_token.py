@@ -1,4 +1,4 @@
-"""`proconsul acl token`: make, change and show tokens.
+"""`proconsul acl token`: create, read, update, clone, delete and list tokens.
 
 Source: Consul, command/acl/token.
 """
@@ -35,7 +35,8 @@ def _about_all(tokens: Sequence[Mapping[str, Any]], meta: bool) -> Iterator[str]
 
 
 def _accessor(client: Client, given: Given) -> str:
-    """Raises Refused."""
+    """Return the full accessor id that `-accessor-id` selects. Raises Refused if it is missing or
+    ambiguous."""
     part = given["accessor-id"] or given["id"]
     if not part:
         raise Refused("Must specify the -accessor-id parameter")
@@ -151,7 +152,7 @@ def _read(given: Given) -> None:
 
 
 def _about_expanded(token: Mapping[str, Any], meta: bool) -> Iterator[str]:
-    """With the rules of all that it has, by whichever way."""
+    """Yield the lines that describe a token, its roles, and the rules of all its effective policies."""
     yield from about_token(token, meta)
     for role in token["ExpandedRoles"] or ():
         yield f"Role Name: {role['Name']}"

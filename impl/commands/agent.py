@@ -23,7 +23,8 @@ from splitbrain.impl.telemetry import logs
 
 
 def run(arguments: Sequence[str], make: AgentFactory = Agent) -> int:
-    """Returns the exit code. `make` makes the agent: a test may use a broken one."""
+    """Run an agent until it stops, and return the exit code. A test may pass `make` to build a broken
+    agent."""
     if HELP & set(arguments):
         say(usage())
         return OK
@@ -38,12 +39,12 @@ def run(arguments: Sequence[str], make: AgentFactory = Agent) -> int:
         return _complain(failure.code, str(failure))
     except OSError as error:
         return _complain(MACHINE_ERROR, explain(error))
-    except KeyboardInterrupt:  # before it had started
+    except KeyboardInterrupt:  # interrupted during startup
         return OK
 
 
 def _run_on_this_machine(made: Program, directory: Path) -> int:
-    # Not where a simulator imports this module: it may run where there is neither.
+    # Imported here: the simulator imports this module on platforms that may support neither.
     import uvloop
 
     from splitbrain.impl.real_ports import SystemDisk, system_ports
@@ -51,8 +52,8 @@ def _run_on_this_machine(made: Program, directory: Path) -> int:
     disk = SystemDisk(directory)
     try:
         with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-            # What lives once the modules are loaded lives as long as the agent: the collector need not look
-            # at it again.
+            # Objects that exist after the imports live as long as the agent, so the garbage collector can
+            # skip them.
             gc.freeze()
             return runner.run(made(system_ports(disk)))
     finally:
@@ -61,7 +62,7 @@ def _run_on_this_machine(made: Program, directory: Path) -> int:
 
 @contextlib.contextmanager
 def _data_directory(config: AgentConfig) -> Iterator[Path]:
-    """The configured one, or with -dev one that goes with the agent."""
+    """Yield the configured data directory or, with -dev, a temporary one that is removed on exit."""
     if config.data_dir is not None:
         yield config.data_dir
         return
@@ -76,7 +77,7 @@ def _complain(code: int, text: str) -> int:
 
 @contextlib.contextmanager
 def _pid_file(path: str) -> Iterator[None]:
-    """Others find the process by it, for as long as it runs."""
+    """Keep this process's id in the file `path`, if one is given, while the context is active."""
     if not path:
         yield
         return
@@ -86,7 +87,7 @@ def _pid_file(path: str) -> Iterator[None]:
         yield
     finally:
         with contextlib.suppress(OSError):
-            if Path(path).read_text() == own:  # else the next agent has it already
+            if Path(path).read_text() == own:  # otherwise another agent has overwritten it
                 Path(path).unlink()
 
 

@@ -1,4 +1,4 @@
-"""`proconsul catalog`: nodes, services and datacenters.
+"""`proconsul catalog`: list nodes, services and datacenters.
 
 Source: Consul, command/catalog.
 """

@@ -1,4 +1,4 @@
-"""`proconsul event`: word to all agents of a datacenter.
+"""`proconsul event`: broadcast a user event to the agents of a datacenter.
 
 Source: Consul, command/event.
 """

@@ -1,4 +1,4 @@
-"""`proconsul exec`, which Consul has, and nobody can use here."""
+"""`proconsul exec`: Consul's remote execution, which is always disabled here."""
 
 from __future__ import annotations
 

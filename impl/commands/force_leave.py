@@ -1,4 +1,4 @@
-"""`proconsul force-leave`: give up a member that has failed.
+"""`proconsul force-leave`: mark a failed member as left.
 
 Source: Consul, command/forceleave.
 """

@@ -1,4 +1,4 @@
-"""`proconsul info`: figures of an agent, for people.
+"""`proconsul info`: print an agent's statistics.
 
 Source: Consul, command/info.
 """

@@ -1,4 +1,4 @@
-"""`proconsul join`: have an agent find others.
+"""`proconsul join`: tell an agent to join a cluster.
 
 Source: Consul, command/join.
 """

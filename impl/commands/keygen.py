@@ -1,4 +1,4 @@
-"""`proconsul keygen`: a key to encrypt gossip with.
+"""`proconsul keygen`: generate a key for gossip encryption.
 
 Source: Consul, command/keygen.
 """

@@ -1,4 +1,4 @@
-"""`proconsul keyring`: the keys with which gossip is encrypted, everywhere at once.
+"""`proconsul keyring`: list and rotate the gossip encryption keys of all agents.
 
 Source: Consul, command/keyring.
 """
@@ -52,7 +52,7 @@ def _keyring(given: Given) -> None:
 
 
 def _shown(ring: Mapping[str, Any], which: str) -> str:
-    """One pool, and on how many of its members each key is."""
+    """Format one pool's keys, each with the number of members that have it."""
     lines = ["", "WAN:" if ring["WAN"] else f"{ring['Datacenter']} (LAN):"]
     lines += [f"  ===> {name}: {message}" for name, message in ring.get("Messages", {}).items()]
     lines += [f"  {key} [{count}/{ring['NumNodes']}]" for key, count in ring[which].items()]

@@ -1,4 +1,4 @@
-"""`proconsul kv`: keys and their values.
+"""`proconsul kv`: read, write, delete, export and import keys.
 
 Source: Consul, command/kv.
 """
@@ -20,7 +20,7 @@ MODIFY_INDEX = Flag("modify-index", "The expected index for -cas. 0: the key mus
 
 
 def _key(given: Given) -> str:
-    """Keys do not begin with a slash, but people do."""
+    """Return the optional KEY argument, without a leading slash."""
     words = given.only(0, 1)
     return words[0].removeprefix("/") if words else ""
 

@@ -1,4 +1,4 @@
-"""`proconsul leave`: have an agent leave its cluster, and end.
+"""`proconsul leave`: tell an agent to leave its cluster and exit.
 
 Source: Consul, command/leave.
 """

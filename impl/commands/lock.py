@@ -1,8 +1,8 @@
-"""`proconsul lock PREFIX COMMAND ...`: run a command while holding a lock, and end it when the lock is lost.
+"""`proconsul lock PREFIX COMMAND ...`: run a command while holding a lock, and stop it if the lock is lost.
 
-With `-n` so many may run at a time: each has a key of its own, the first is the one that `consul lock` takes.
-The session is renewed while the command runs; if that fails for as long as a session lives, or the key is
-another's, the lock is lost. (Consul: command/lock/lock.go.)
+With `-n`, that many commands may run at a time. Each holds its own key; the first key is the one that `consul
+lock` uses. The session is renewed while the command runs. The lock counts as lost if renewal fails for a
+whole TTL, or if the session no longer holds the key. (Consul: command/lock/lock.go.)
 """
 
 from __future__ import annotations
@@ -27,21 +27,21 @@ from splitbrain.impl.commands._client import HTTP_FLAGS, Answered, Client, Silen
 
 TTL_SECONDS = 15
 LOOK_SECONDS = 2.0
-"""How often the session is renewed, and the key looked at."""
+"""How often the session is renewed and the lock is verified."""
 RETRY_SECONDS = 1.0
 GRACE_SECONDS = 5.0
-"""Between the wish that the command end, and its end."""
+"""How long the command has between SIGTERM and SIGKILL."""
 LOCK_FLAGS = 0x2DDCCBC058A50C18
-"""Of keys that are locks, for those who look (Consul: api/lock.go)."""
+"""The flags value that marks a key as a lock (Consul: api/lock.go)."""
 COMMAND_FAILED = 2
-"""The exit code, with -child-exit-code."""
+"""The exit code if the child command fails and `-child-exit-code` is set."""
 
 
 class Lock:
-    """One of the keys, held by a session."""
+    """A session that holds a lock on any one of several keys."""
 
     def __init__(self, client: Client, keys: Sequence[str], name: str) -> None:
-        """Raises Answered or Silent."""
+        """Create the session. Raises Answered or Silent."""
         self._client = client
         self._keys = keys
         self._key = ""
@@ -50,7 +50,10 @@ class Lock:
         self._heard = time.monotonic()
 
     def acquire(self, seconds: float) -> bool:
-        """Wait for one of them, at most so long; 0: for ever. Raises Answered or Silent."""
+        """Try to lock one of the keys for up to `seconds` (0: forever), and return whether that succeeded.
+
+        Raises Answered or Silent.
+        """
         deadline = time.monotonic() + seconds
         while True:
             for key in self._keys:
@@ -63,7 +66,10 @@ class Lock:
             self._client.ask("PUT", f"/v1/session/renew/{self._session}")
 
     def is_held(self) -> bool:
-        """As far as anybody can know: it may be lost for as long as nobody can be asked."""
+        """Renew the session, and return whether it still holds the key.
+
+        While the cluster is unreachable, the lock is assumed held for one TTL after the last success.
+        """
         renew, key = f"/v1/session/renew/{self._session}", f"/v1/kv/{self._key}"
         try:
             renewed = self._client.send("PUT", renew, patience=TTL_SECONDS).json
@@ -76,7 +82,7 @@ class Lock:
         return bool(renewed) and bool(pairs) and pairs[0].get("Session") == self._session
 
     def release(self) -> None:
-        """Whoever waits need not wait any longer than it takes."""
+        """Release the key and destroy the session, so that other contenders need not wait for the TTL."""
         try:
             if self._key:
                 self._client.ask("PUT", f"/v1/kv/{self._key}", release=self._session)
@@ -110,7 +116,8 @@ def _lock(given: Given) -> int:
 
 
 def _guarded(command: Sequence[str], lock: Lock, shell: bool, pass_stdin: bool) -> bool | None:
-    """Whether the command succeeded; None if the lock was lost. A signal goes on to the command."""
+    """Run the command, forwarding signals to it. Returns whether it succeeded, or None if the lock was
+    lost."""
     words = [os.environ.get("SHELL") or "/bin/sh", "-c", " ".join(command)] if shell else command
     held = {**os.environ, "CONSUL_LOCK_HELD": "true"}
     source = None if pass_stdin else subprocess.DEVNULL

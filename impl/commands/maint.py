@@ -1,4 +1,4 @@
-"""`proconsul maint`: take a node or a service out of service for a while.
+"""`proconsul maint`: control the maintenance mode of a node or a service.
 
 Source: Consul, command/maint.
 """

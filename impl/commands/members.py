@@ -1,4 +1,4 @@
-"""`proconsul members`: who is in the gossip pool of an agent.
+"""`proconsul members`: list the members of an agent's gossip pool.
 
 Source: Consul, command/members.
 """
@@ -13,7 +13,7 @@ from splitbrain.impl.commands._base import Command, Flag, Given, WrongCommand, c
 from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 NOBODY = 2
-"""The exit code if there is no such member."""
+"""The exit code if no member matches."""
 
 STATUS = {0: "none", 1: "alive", 2: "leaving", 3: "left", 4: "failed"}
 TYPES = {"consul": "server", "node": "client"}

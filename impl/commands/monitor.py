@@ -1,4 +1,4 @@
-"""`proconsul monitor`: an agent's log, as it goes on.
+"""`proconsul monitor`: stream an agent's log.
 
 Source: Consul, command/monitor.
 """

@@ -1,4 +1,4 @@
-"""`proconsul operator autopilot`: how the cluster looks after its servers by itself.
+"""`proconsul operator autopilot`: show and change autopilot's settings, and show the servers' health.
 
 Source: Consul, command/operator/autopilot.
 """

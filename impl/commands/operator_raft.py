@@ -1,4 +1,4 @@
-"""`proconsul operator raft`: the servers of the Raft cluster, and which of them leads.
+"""`proconsul operator raft`: list and remove Raft peers, and transfer leadership.
 
 Source: Consul, command/operator/raft.
 """
@@ -11,7 +11,7 @@ from typing import Any
 from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, say, table
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 
-# Consul's, and whether the leader hears each.
+# Consul's columns, plus "Alive": whether the peer is in contact with the leader.
 COLUMNS = (
     *("Node", "ID", "Address", "State", "Voter"),
     *("RaftProtocol", "Commit Index", "Trails Leader By", "Alive"),

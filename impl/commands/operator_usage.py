@@ -1,4 +1,4 @@
-"""`proconsul operator usage`: how many services there are.
+"""`proconsul operator usage`: count services and their instances.
 
 Source: Consul, command/operator/usage.
 """
@@ -35,7 +35,7 @@ def _instances(given: Given) -> None:
 
 
 def _show(title: str, columns: tuple[str, ...], rows: Sequence[tuple[str, ...]], everywhere: bool) -> None:
-    """In a table, which needs a sum if it is of several datacenters."""
+    """Print a titled table. For all datacenters, include the datacenter column and a row of totals."""
     shown = [columns, *rows]
     if everywhere:
         sums = [

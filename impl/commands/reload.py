@@ -1,4 +1,4 @@
-"""`proconsul reload`: have an agent read its configuration files again.
+"""`proconsul reload`: tell an agent to reload its configuration files.
 
 Source: Consul, command/reload.
 """

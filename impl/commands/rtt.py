@@ -1,4 +1,4 @@
-"""`proconsul rtt`: how far two nodes are from each other, by their network coordinates.
+"""`proconsul rtt`: estimate the round-trip time between two nodes from their network coordinates.
 
 Source: Consul, command/rtt.
 """

@@ -1,4 +1,4 @@
-"""`proconsul services`: what runs on the agent's node.
+"""`proconsul services`: register and deregister services on the local agent.
 
 Source: Consul, command/services.
 """
@@ -14,7 +14,7 @@ from splitbrain.impl.commands._client import HTTP_FLAGS, Answered, Client
 
 
 def _of_files(files: Sequence[str]) -> list[Mapping[str, Any]]:
-    """Raises Refused."""
+    """Return the service definitions in these configuration files. Raises Refused if a file is invalid."""
     from splitbrain.impl.config import BrokenConfig
     from splitbrain.impl.settings.files import read
 

@@ -1,4 +1,4 @@
-"""`proconsul snapshot`: all that the servers agree on, saved to a file, restored from it, and looked at.
+"""`proconsul snapshot`: save, restore and inspect snapshots of the servers' state.
 
 Source: Consul, command/snapshot.
 """
@@ -18,7 +18,7 @@ from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 from splitbrain.impl.formats.snapshot_archive import BrokenArchive, unpack
 
 RESTORE_SECONDS = 3600.0
-"""A large state takes its time."""
+"""The timeout for saving or restoring, which can take long for a large state."""
 
 
 def _file(given: Given) -> Path:
@@ -28,7 +28,7 @@ def _file(given: Given) -> Path:
 
 
 def _save(given: Given) -> None:
-    """What is there already is replaced only by a snapshot that was verified and is on the disk."""
+    """Save a snapshot. An existing file is replaced only after the new one is synced and verified."""
     file = _file(given)
     answer = Client(given).send("GET", "/v1/snapshot", patience=RESTORE_SECONDS)
     unverified = file.with_name(f"{file.name}.unverified")
@@ -57,12 +57,12 @@ def _restore(given: Given) -> None:
     say("Restored snapshot")
 
 
-# --- Looking at one
+# --- Inspecting a snapshot
 
 
 @dataclass(slots=True)
 class _Sum:
-    """Of rows of one kind."""
+    """The total size and count of a group of rows."""
 
     size: int = 0
     count: int = 0
@@ -98,8 +98,8 @@ def _inspect(given: Given) -> None:
 
 
 def _content(state: bytes, depth: int, prefix: str) -> _Content:
-    """Raises Refused."""
-    from splitbrain.impl.features import TABLES, kv  # which no other command needs
+    """Sum up a state's rows by table, and its keys by prefix. Raises Refused if the state is corrupt."""
+    from splitbrain.impl.features import TABLES, kv  # Imported here, because no other command needs them.
     from splitbrain.impl.state import GarbledSnapshot
     from splitbrain.impl.state.machine import read_snapshot
 
@@ -143,7 +143,7 @@ def _sums(title: str, sums: Mapping[str, _Sum]) -> str:
 
 
 def _bytes(size: int) -> str:
-    """`1.7KB`."""
+    """Format a size in bytes for display, such as `1.7KB`."""
     if not size:
         return "0"
     power = min(4, (size.bit_length() - 1) // 10)

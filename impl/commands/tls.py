@@ -1,6 +1,6 @@
-"""`proconsul tls`: an authority of one's own, and the certificates that it signs for agents.
+"""`proconsul tls`: create a certificate authority, and certificates for agents.
 
-Files have the names that Consul gives them, and are made in the present folder.
+The files get Consul's names and are written to the current directory.
 
 Source: Consul, command/tls.
 """
@@ -13,7 +13,7 @@ from pathlib import Path
 from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, say
 
 DOMAIN = "#DOMAIN#"
-"""In the names of files: the one of -domain."""
+"""The placeholder in file names for the value of -domain."""
 
 FILES_MAX = 10_000
 
@@ -91,7 +91,8 @@ def _free(prefix: str) -> str:
 
 
 def _save(path: Path, data: bytes, mode: int) -> None:
-    """Never over another file, and a key never readable by others, not for a moment."""
+    """Create a new file with `mode`, so that a key is never readable by others. Refuses to overwrite a
+    file."""
     try:
         with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
             file.write(data)

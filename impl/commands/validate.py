@@ -1,4 +1,4 @@
-"""`proconsul validate`: whether an agent would start with these configuration files.
+"""`proconsul validate`: check that an agent would accept these configuration files.
 
 Source: Consul, command/validate.
 """

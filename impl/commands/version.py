@@ -1,4 +1,4 @@
-"""`proconsul version`."""
+"""`proconsul version`: print the version."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from splitbrain.impl.version import VERSION
 
 def _version(given: Given) -> None:
     given.only(0)
-    if given.json():  # as HashiCorp's test fixture asks
+    if given.json():  # HashiCorp's test fixture requests this format
         protocols = {"Default": 2, "Min": 2, "Max": 3}
         say(json.dumps({"Version": VERSION, "Revision": "", "Prerelease": "", "RPC": protocols}, indent=3))
     else:

@@ -1,4 +1,4 @@
-"""`proconsul watch`: do something whenever something changes.
+"""`proconsul watch`: run a handler whenever the result of a query changes.
 
 Source: Consul, command/watch, api/watch.
 """
@@ -24,7 +24,7 @@ def _watch(given: Given) -> int:
     except ValueError as error:
         raise WrongCommand(str(error)) from None
     client, cursor = Client(given), Cursor(plan)
-    client.ask("GET", "/v1/status/leader")  # whether there is an agent at all
+    client.ask("GET", "/v1/status/leader")  # fail at once if no agent is running
     try:
         while True:
             try:
@@ -45,7 +45,8 @@ def _watch(given: Given) -> int:
 
 
 def _ask(client: Client, path: str, query: dict[str, Any]) -> tuple[int, bytes]:
-    """The index and the body. A missing key has an index, too."""
+    """Send one blocking query, and return its index and body. A missing key has an index and an empty
+    body."""
     try:
         answer = client.send("GET", path, patience=WAIT_SECONDS * 1.2, **query)
     except Answered as error:

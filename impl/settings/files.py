@@ -1,9 +1,9 @@
-"""Configuration files, JSON and HCL, as settings: values by the keys of `impl.settings.keys`.
+"""Parses JSON and HCL configuration files into settings: flat dicts with the keys of `impl.settings.keys`.
 
     {"ports": {"http": 8501}}     ->    {"ports.http": 8501}
 
-Every file is checked by itself, so that an error names it. Names of keys may be written in capitals. Old keys
-come out under their present names.
+Each file is validated separately, so that an error can name it. Keys are case-insensitive. Deprecated keys
+are translated to their replacements.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ _PROBLEMS_MAX = 20
 
 
 def read(path: Path, form: str, warnings: list[str]) -> Iterator[Settings]:
-    """The settings of a file, or of each file of a directory (not of its subdirectories) by name.
+    """Yield the settings of a file, or of each file directly in a directory, sorted by name.
 
-    `form`: of all, if given. Raises BrokenConfig.
+    `form`, if given, overrides the files' extensions. Raises BrokenConfig.
     """
     try:
         with path.open("rb") as file:
@@ -57,7 +57,7 @@ def read(path: Path, form: str, warnings: list[str]) -> Iterator[Settings]:
 
 
 def parse(data: bytes, source: str, form: str, warnings: list[str]) -> Settings:
-    """The settings of a text. Raises BrokenConfig."""
+    """Parse configuration text in the format `form`. Raises BrokenConfig, which names `source`."""
     text = _decode(data, source)
     if not text.strip():
         return {}
@@ -119,10 +119,10 @@ def _check_numbers(objects: dict[str, Any], source: str) -> None:
 
 
 def checked(given: dict[str, Any], source: str, warnings: list[str]) -> Settings:
-    """Raises BrokenConfig, which names everything that is wrong."""
+    """Validate and flatten a parsed file into settings. Raises BrokenConfig, which lists the problems."""
     settings: Settings = {}
     old: Settings = {}
-    """What has another name by now: it counts where that one is not given."""
+    """The values of deprecated keys, under their new names. A new key that is given overrides them."""
     wrong: list[str] = []
     for name, value in _flat(given, "", wrong):
         key = KEYS[name]
@@ -135,7 +135,7 @@ def checked(given: dict[str, Any], source: str, warnings: list[str]) -> Settings
         if key.now and key.kind is not Kind.OBJECTS:
             warnings.append(f"{source}: {name} is now called {key.now}")
             old[key.now] = value
-            if name == "acl_datacenter":  # which once was how to switch access control on
+            if name == "acl_datacenter":  # this key once enabled ACLs
                 old["acl.enabled"] = True
         else:
             settings = merge(settings, {key.now or name: value})
@@ -145,7 +145,7 @@ def checked(given: dict[str, Any], source: str, warnings: list[str]) -> Settings
 
 
 def _flat(given: dict[str, Any], prefix: str, wrong: list[str]) -> Iterator[tuple[str, Any]]:
-    """All that the table knows; the rest is `wrong`."""
+    """Yield each known key of nested objects with its value, and append errors for the rest to `wrong`."""
     for name, value in given.items():
         path = prefix + name
         if path not in KEYS and path not in SECTIONS:
@@ -167,23 +167,23 @@ def _flat(given: dict[str, Any], prefix: str, wrong: list[str]) -> Iterator[tupl
 
 
 def _single(value: Any) -> Any:
-    """HCL has a list wherever an object is; JSON may have one, too."""
+    """Unwrap a list of one element. HCL wraps every block in a list, and JSON may do the same."""
     return value[0] if isinstance(value, list) and len(value) == 1 else value
 
 
 def _value(key: Key, value: Any) -> Any:
-    """In the form of its kind, if it can have it."""
+    """Coerce a value to the form that its key expects, where that is possible."""
     if key.kind is Kind.OBJECTS:
         return hcl.plain(list(value) if isinstance(value, list) else [value])
     if key.kind in (Kind.OBJECT, Kind.NAMED):
         return hcl.plain(_single(value))
     if key.kind is Kind.NUMBER and isinstance(value, float) and value.is_integer() and abs(value) < 2**63:
-        return int(value)  # as Go takes it
+        return int(value)  # Go accepts this too
     return value
 
 
 def _problem(kind: Kind, value: Any) -> str:
-    """Why the value is not of its kind; empty if it is."""
+    """Return why a value does not have the type `kind`, or "" if it does."""
     match kind:
         case Kind.SWITCH:
             right = isinstance(value, bool)
@@ -215,7 +215,8 @@ def _short(value: Any) -> str:
 
 
 def merge(settings: Settings, other: Settings) -> Settings:
-    """`settings` with `other` on top: lists go on, objects take in, all else is replaced."""
+    """Return `settings` overlaid with `other`: lists are concatenated, dicts merged, and the rest
+    replaced."""
     merged = dict(settings)
     for key, value in other.items():
         before = merged.get(key)

@@ -1,11 +1,11 @@
-"""Every key of an agent's configuration: what it holds, what it is about, the flag that says the same.
+"""The table of all configuration keys, with each key's type, description and command-line flag.
 
-This is the one list. A key that is not in it is refused, as Consul refuses it. Flags, their help and the
-checks of files come from here; `impl.settings.load` makes an `AgentConfig` of the values.
+A key that is not listed is refused, as in Consul. The flags, their help text and the validation of files all
+derive from this table. `impl.settings.load` builds an `AgentConfig` from the values.
 
-A key has its effect, unless `without` says why it has none. An agent that is told something by such a key
-says so once and goes on, if that only leaves something out. It does not start if the key would have
-protected something (`protects`). Values in `fulfilled` ask for what this agent does anyway.
+A key is unsupported if `without` gives a reason. Setting it causes one warning. If the key is a security
+measure (`protects`), the agent refuses to start instead. Values in `fulfilled` are accepted silently, because
+they match what the agent does anyway.
 
 Source: Consul 1.15.4, agent/config/config.go and deprecated.go.
 """
@@ -19,7 +19,7 @@ from typing import Any
 
 
 class Kind(enum.Enum):
-    """What a key holds, as an error has it."""
+    """The type of a key's value. Each member's value is the error text for a mismatch."""
 
     SWITCH = "neither true nor false"
     NUMBER = "not a whole number"
@@ -41,9 +41,9 @@ class Key:
     protects: bool = False
     fulfilled: tuple[Any, ...] = ()
     secret: bool = False
-    """No error shows it."""
+    """Whether the value must be kept out of error messages."""
     now: str = ""
-    """The key that has taken the place of this one."""
+    """The key that replaces this deprecated one."""
 
 
 def _switch(about: str, flag: str = "") -> Key:
@@ -96,7 +96,7 @@ ENTERPRISE = "only Consul Enterprise has it"
 NOT_ADJUSTABLE = "this is not adjustable"
 
 KEYS: dict[str, Key] = {
-    # Who this is
+    # Identity
     "server": _switch("Run as a server, which stores the state and takes part in Raft", "server"),
     "dev": _switch("The same as -dev. Consul does not have this key"),
     "datacenter": _text("The datacenter's name", "datacenter"),
@@ -108,7 +108,7 @@ KEYS: dict[str, Key] = {
         "node ids never come from the host", SWITCH, True, flag="disable-host-node-id"
     ),
     "tagged_addresses": _without("a node has only its LAN and WAN addresses", NAMED),
-    # The first start, and the others
+    # Bootstrapping, joining and leaving
     "bootstrap": _switch("Bootstrap a cluster of one server", "bootstrap"),
     "bootstrap_expect": _number(
         "The number of servers that bootstrap the cluster together", "bootstrap-expect"
@@ -364,7 +364,7 @@ KEYS: dict[str, Key] = {
     "connect.test_ca_leaf_root_change_spread": _without(NO_MESH, DURATION),
     "peering": _without("clusters are not peered", OBJECT, {"enabled": False}),
     "xds": _without(NO_MESH, OBJECT),
-    # Logs and all else
+    # Logging and miscellaneous
     "log_level": _text("trace, debug, info, warn or error", "log-level"),
     "log_json": _switch("An object a line", "log-json"),
     "log_file": _text("A file for the log, besides standard error", "log-file"),
@@ -432,10 +432,10 @@ KEYS: dict[str, Key] = {
 SECTIONS = frozenset(
     ".".join(parts[:size]) for parts in (key.split(".") for key in KEYS) for size in range(1, len(parts))
 )
-"""Objects that hold keys: `ports`, `limits.request_limits`."""
+"""The names of the objects that contain keys, such as `ports` and `limits.request_limits`."""
 
 
 def unknown(key: str) -> str:
-    """What to say of a key that is not here."""
+    """Return the error message for an unknown key, with a suggestion if a similar key exists."""
     similar = difflib.get_close_matches(key, KEYS.keys() | SECTIONS, 1)
     return f"invalid config key {key}" + (f" (did you mean {similar[0]}?)" if similar else "")

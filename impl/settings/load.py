@@ -1,8 +1,8 @@
-"""The command line and the configuration files of an agent, in Consul's manner, to one `AgentConfig`.
+"""Builds an `AgentConfig` from an agent's command line and configuration files, with Consul's precedence.
 
-Flags and files are first brought into one form, values by the keys of `impl.settings.keys`, and merged. The
-result is read in one place, so that a flag and its key cannot differ. An error names the flag, or the file
-and the key.
+Flags and files are first converted to one form, values by the keys of `impl.settings.keys`, and merged. The
+result is read in one place, so a flag and its key cannot behave differently. An error names the flag, or the
+file and the key.
 """
 
 from __future__ import annotations
@@ -52,13 +52,13 @@ YEAR_NS = 365 * 24 * 3600 * SECOND_NS
 
 
 class _Reader:
-    """Settings by their keys, which files and flags have checked already."""
+    """Typed access to merged settings, whose types were already validated."""
 
     def __init__(self, settings: Settings, warnings: list[str] | None = None) -> None:
         self._settings = settings
         self.asked: set[str] = set()
-        """The keys that have an effect: all others say so in the table
-        (`tests/impl/test_command_line.py`)."""
+        """The keys that were read. `tests/impl/test_command_line.py` checks that all others are marked as
+        unsupported."""
         self.warnings: list[str] = [] if warnings is None else warnings
 
     def take(self, key: str, default: Any) -> Any:
@@ -83,12 +83,12 @@ class _Reader:
         return list(self.take(key, ()))
 
     def duration(self, key: str, default_ns: int, *, pause: bool = False) -> int:
-        """In ns; a `pause` between two tries must not be none at all."""
+        """Return a duration in nanoseconds. A `pause` between retries must be at least 1 ms."""
         text = self.take(key, None)
         return default_ns if text is None else _duration(key, text, MILLISECOND_NS if pause else 0)
 
     def timeout(self, key: str, default_ns: int) -> int:
-        """In ns. "0s" switches the timeout off."""
+        """Return a timeout in nanoseconds. "0s" disables it, by making it a year."""
         return self.duration(key, default_ns) or YEAR_NS
 
     def port(self, key: str, default: int) -> int:
@@ -104,7 +104,7 @@ class _Reader:
         return value
 
     def size(self, key: str, default: int) -> int:
-        """Of something that clients may have replicated."""
+        """Return a size limit for data that is replicated. It must fit into a message between servers."""
         value: int = self.take(key, default)
         if not 0 <= value <= REPLICATED_BYTES_MAX:
             why = f"is not between 0 and {REPLICATED_BYTES_MAX}, which one server can send to another"
@@ -112,16 +112,16 @@ class _Reader:
         return value
 
     def address(self, key: str, default: str) -> str:
-        """One, of this machine."""
+        """Return the single local IP address that a key names."""
         found = self.own_addresses(key, (default,))
         if len(found) != 1 or found[0].startswith(addresses.UNIX):
             raise BrokenConfig(f"{key}: {self.take(key, default)!r} is not one IP address")
         return found[0]
 
     def own_addresses(self, key: str, default: tuple[str, ...]) -> tuple[str, ...]:
-        """Addresses of this machine to listen on: with spaces between them, or by a template.
+        """Return the local addresses to listen on, from a space-separated list or a template.
 
-        As in Consul, no address at all means the default, except for `bind_addr` and `client_addr`.
+        As in Consul, an empty result means the default, except for `bind_addr` and `client_addr`.
         """
         text = self.take(key, None)
         if text is None:
@@ -143,7 +143,7 @@ class _Reader:
         return default
 
     def others(self, key: str, default_port: int) -> tuple[str, ...]:
-        """Addresses of other agents, as they are written, with templates expanded."""
+        """Return the addresses of other agents as written, with templates expanded."""
         values: list[str] = []
         try:
             for text in filter(None, self.texts(key)):
@@ -169,8 +169,7 @@ def _duration(key: str, text: str, least_ns: int = 0) -> int:
 
 
 def without_effect(settings: Settings) -> list[str]:
-    """A word about every key that asks for something which this agent does not do. Raises BrokenConfig if the
-    agent must not seem to."""
+    """Return a warning for each unsupported key. Raises BrokenConfig if ignoring a key would be unsafe."""
     said = []
     for name, value in sorted(settings.items()):
         key = KEYS[name]
@@ -183,7 +182,7 @@ def without_effect(settings: Settings) -> list[str]:
 
 
 def agent_config(settings: Settings, *, dev: bool = False) -> AgentConfig:
-    """Raises BrokenConfig."""
+    """Build an `AgentConfig` from merged settings. Raises BrokenConfig if a value is invalid."""
     config, _ = _agent_config(settings, dev=dev)
     return config
 
@@ -191,7 +190,7 @@ def agent_config(settings: Settings, *, dev: bool = False) -> AgentConfig:
 def _agent_config(
     settings: Settings, *, dev: bool, warnings: list[str] | None = None
 ) -> tuple[AgentConfig, set[str]]:
-    """The configuration, and the keys that it depends on."""
+    """Build an `AgentConfig`, and return it with the keys that were read."""
     read = _Reader(settings, warnings)
     dev = read.switch("dev", False) or dev
     server = read.switch("server", dev)
@@ -337,7 +336,8 @@ def _log_level(read: _Reader) -> str:
 
 
 def _advertised(bind: str) -> str:
-    """What others are told if nothing else is said: an agent that listens everywhere has to choose."""
+    """Return the default advertise address: `bind`, or the default route's address if `bind` is a
+    wildcard."""
     if bind == "0.0.0.0":
         return addresses.route_out() or "127.0.0.1"
     if bind == "::":
@@ -380,13 +380,13 @@ def _watches(read: _Reader) -> tuple[Watch, ...]:
 
 def _datacenter(read: _Reader) -> str:
     name = read.text("datacenter", "dc1").lower()
-    if not re.fullmatch(r"[a-z0-9_-]{1,63}", name):  # it is part of names in DNS
+    if not re.fullmatch(r"[a-z0-9_-]{1,63}", name):  # it becomes a DNS label
         raise BrokenConfig(f"datacenter: {name!r} can have letters, digits, underscores and hyphens only")
     return name
 
 
 def _gossip_key(read: _Reader) -> str:
-    """In base64. An error does not show it."""
+    """Return the validated base64 key of `encrypt`. The error message does not reveal it."""
     key = read.text("encrypt")
     try:
         if not key or len(b64decode(key, validate=True)) in (16, 24, 32):
@@ -480,7 +480,7 @@ def _domain(read: _Reader, key: str, default: str) -> str:
 
 
 def _gossip(read: _Reader, key: str, defaults: GossipConfig) -> GossipConfig:
-    """Consul's keys of `gossip_lan`; and those that memberlist and Serf have besides, by their names."""
+    """Read a pool's gossip settings: Consul's keys, and some more under memberlist's and Serf's names."""
     durations = {
         "probe_interval": "probe_interval_ns",
         "probe_timeout": "probe_timeout_ns",
@@ -506,10 +506,13 @@ def _gossip(read: _Reader, key: str, defaults: GossipConfig) -> GossipConfig:
 def load(
     arguments: Sequence[str], environment: Mapping[str, str] = os.environ
 ) -> tuple[AgentConfig, list[str]]:
-    """From the arguments behind `agent` to a configuration, and warnings. Raises UsageError, BrokenConfig."""
+    """Build the configuration from the arguments after `agent`, and return it with the warnings.
+
+    Raises UsageError or BrokenConfig.
+    """
     line = parse_flags(arguments)
     warnings: list[str] = []
-    # Lists of the flags come first, all else of them last, as in Consul.
+    # As in Consul, list flags are merged before the files, and all other flags after them.
     settings = {key: value for key, value in line.settings.items() if isinstance(value, list)}
     for path in line.paths:
         for read_there in read(path, line.form, warnings):
@@ -526,10 +529,10 @@ def load(
 
 
 async def with_node_id(config: AgentConfig, ports: Ports) -> AgentConfig:
-    """The configuration with a node id: given, or found on the disk, or made and kept there.
+    """Return `config` with a node id: the configured one, the one on disk, or a new one.
 
-    The id is durable before it is used: it names this server in the Raft configuration, where it must not
-    come back under another name. Raises OSError, and BrokenConfig for an id that is no UUID.
+    The id is saved before it is used. It identifies this server in the Raft configuration, so it must survive
+    a restart. Raises OSError, and BrokenConfig if the id is not a UUID.
     """
     kept = ""
     if NODE_ID_FILE in ports.disk.names():

@@ -12,7 +12,7 @@ from splitbrain.impl.watches.plan import Plan
 
 class HttpHandler(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     path: str
-    """The URL."""
+    """The URL to call."""
     method: str = "POST"
     header: dict[str, tuple[str, ...]] = {}
     timeout: str = "10s"
@@ -35,12 +35,12 @@ class Watch(Plan, frozen=True, forbid_unknown_fields=True):
     http_handler_config: HttpHandler | None = None
 
     def __repr__(self) -> str:
-        """Omits the token and the handler, which may hold secrets."""
+        """Describe the watch without its token and handler, which may hold secrets."""
         return f"watch of {self.request()[0]}"
 
 
 def parse_watch(given: dict[str, Any]) -> Watch:
-    """Raises ValueError."""
+    """Convert an entry of `watches` to a `Watch`. Raises ValueError if it is invalid."""
     try:
         watch = msgspec.convert(given, Watch)
     except msgspec.ValidationError as error:

@@ -23,11 +23,11 @@ PARAMETERS = {
     "checks": ("service", "state"),
     "event": ("name",),
 }
-"""By type of watch."""
+"""The allowed parameters of each watch type."""
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """Says what to watch. Raises ValueError if the parameters do not fit the type."""
+    """The type and parameters of a watch. Construction raises ValueError if they do not match."""
 
     type: str = ""
     key: str = ""
@@ -52,7 +52,7 @@ class Plan(msgspec.Struct, frozen=True):
             raise ValueError("Cannot specify service and state")
 
     def request(self) -> tuple[str, dict[str, Any]]:
-        """The path and the query parameters."""
+        """Return the HTTP path and the query parameters that the watch polls."""
         match self.type:
             case "key":
                 return f"/v1/kv/{self.key.removeprefix('/')}", {}
@@ -71,27 +71,27 @@ class Plan(msgspec.Struct, frozen=True):
 
 
 class Cursor:
-    """The position of a running watch."""
+    """The state of a running watch: its last index, its last result and its failure count."""
 
     def __init__(self, plan: Plan) -> None:
         self.result: Any = None
-        """The handler's input."""
+        """The latest result, which is the handler's input."""
         self._plan = plan
         self._index = 0
         self._failures = 0
 
     def request(self) -> tuple[str, dict[str, Any]]:
-        """The next blocking query."""
+        """Return the path and the parameters of the next blocking query."""
         path, query = self._plan.request()
         return path, query | ({"index": self._index, "wait": f"{WAIT_SECONDS}s"} if self._index else {})
 
     def backoff_seconds(self) -> int:
-        """Count a failed query. Returns the pause before the next one."""
+        """Count a failed query, and return the delay before the next one."""
         self._failures += 1
         return min(RETRY_SECONDS * self._failures**2, RETRY_SECONDS_MAX)
 
     def advance(self, index: int, body: bytes) -> bool:
-        """Take a response. Returns whether the handler has to run."""
+        """Record a response, and return whether the handler must run."""
         self._failures = 0
         known, self._index = self._index, index
         if index == known:
