@@ -1,1 +1,1 @@
-"""DNS: the catalog for every program that can resolve a name."""
+"""The DNS interface, which serves the catalog's nodes and services."""

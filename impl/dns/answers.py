@@ -1,15 +1,15 @@
-"""What DNS says of the catalog.
+"""Answers DNS queries from the catalog.
 
-Names, below the domain (`consul.`); each may name the datacenter behind its kind
----------------------------------------------------------------------------------
-web.service            A, AAAA, SRV: the instances of a service; never one that is critical
-v1.web.service         those with a tag; `_web._v1.service` is the same
-geo.query              the same of a prepared query, which may find them in another datacenter
-db1.node               A, AAAA: a node, well or not. TXT: its meta data
-7f000001.addr          an address, as the targets of SRV records name it
-1.0.0.127.in-addr.arpa PTR: the node or service there. The domain does not stand behind these.
+Names under the domain (`consul.`); a datacenter may follow the kind
+--------------------------------------------------------------------
+web.service            A, AAAA, SRV: the instances of a service, except critical ones
+v1.web.service         the instances with a tag; `_web._v1.service` is equivalent
+geo.query              the results of a prepared query, which may come from another datacenter
+db1.node               A, AAAA: a node, healthy or not. TXT: its metadata
+7f000001.addr          an address in hexadecimal, as used in the targets of SRV records
+1.0.0.127.in-addr.arpa PTR: the node or service with that address. These names are outside the domain.
 
-Source: Consul, agent/dns.go. There are no recursors: other people's names are not resolved here.
+Source: Consul, agent/dns.go. There are no recursors: names in other domains are not resolved.
 """
 
 from __future__ import annotations
@@ -58,31 +58,32 @@ ADDRESSES = {4: RdataType.A, 6: RdataType.AAAA}
 
 STREAM_BYTES_MAX = 65535
 DATAGRAM_BYTES_MAX = 65535 - 68
-"""Whatever the client says that it takes."""
+"""The largest UDP response, whatever EDNS payload size the client advertises."""
 PLAIN_DATAGRAM_BYTES = 512
 PLAIN_ANSWERS_MAX = 3
-"""In a datagram to a client without EDNS (Consul: `udp_answer_limit`)."""
+"""The most answers in a UDP response to a client without EDNS (Consul: `udp_answer_limit`)."""
 RECORD_BYTES_MIN = 16
 INSTANCES_MAX = 100
-"""In an answer: others each time. More are no use to anybody, and take long to write."""
+"""The most instances in one response, chosen anew each time. More would be slow to encode and of little
+use."""
 PORT_MAX = 65535
 
 NAME_SERVERS_MAX = 3
 
 SECOND_NS = 1_000_000_000
 TTL_MAX = 2**31 - 1
-"""In seconds (RFC 2181, section 8)."""
+"""The largest TTL, in seconds (RFC 2181, section 8)."""
 
 TEXT_BYTES_MAX = 255
-"""Of one string in a TXT record; longer texts are several."""
+"""The longest string in a TXT record. A longer text is split into several strings."""
 TEXTS_BYTES_MAX = 4096
-"""Of a record: a longer text is not told, and the others are."""
+"""The longest text in a TXT record. A longer one is omitted from the response."""
 
 log = logging.getLogger("agent.dns")
 
 
 class Agent(Protocol):
-    """What DNS needs of one."""
+    """The part of an agent that the DNS server uses."""
 
     @property
     def config(self) -> AgentConfig: ...
@@ -100,26 +101,26 @@ class Record(NamedTuple):
 
 
 class Found(NamedTuple):
-    """An answer, and what is known of the name in it."""
+    """An answer record, and an optional record for the additional section with its target's address."""
 
     answer: Record
     additional: Record | None = None
 
 
 class NoSuchName(Exception):
-    """There is nothing of that name."""
+    """The queried name does not exist (NXDOMAIN)."""
 
 
 async def respond(
     agent: Agent, chance: random.Random, wire: bytes, *, client: str, stream: bool
 ) -> bytes | None:
-    """The answer to a message from that address; None if there is none. `stream`: it has come by TCP."""
+    """Return the response to a DNS message from `client`, or None to ignore it. `stream` is true for TCP."""
     try:
         query = dns.message.from_wire(wire, ignore_trailing=True)
     except dns.exception.DNSException:
         return _refusal_of_garbage(wire)
     if query.flags & dns.flags.QR:
-        return None  # two servers would answer each other for ever
+        return None  # responding to a response could make two servers loop
     if query.opcode() == dns.opcode.QUERY and len(query.question) != 1:
         return _refusal_of_garbage(wire)
     response = dns.message.make_response(query, our_payload=DATAGRAM_BYTES_MAX)
@@ -152,33 +153,34 @@ async def respond(
 
 
 def _refusal_of_garbage(wire: bytes) -> bytes | None:
-    """Its number and FORMERR; None if it has no head, or is an answer itself."""
+    """Return a FORMERR response to a malformed message, or None if it has no header or is a response."""
     if len(wire) < 12 or wire[2] & 0x80:
         return None
     return wire[:2] + bytes([0x80 | (wire[2] & 0x78), dns.rcode.FORMERR]) + bytes(8)
 
 
 def _fitting(response: dns.message.Message, found: Sequence[Found], room: int) -> bytes:
-    """With as many answers as there is room for: any of them will do."""
+    """Encode the response with as many answers as fit into `room` bytes. Any subset is a valid response."""
     count = min(len(found), room // RECORD_BYTES_MIN)
     while True:
         some = found[:count]
         response.answer = _sets(one.answer for one in some)
         response.additional = _sets(one.additional for one in some if one.additional is not None)
         try:
-            wire = response.to_wire(max_size=STREAM_BYTES_MAX, want_shuffle=False)  # the nearest come first
+            # keep the order: the nearest come first
+            wire = response.to_wire(max_size=STREAM_BYTES_MAX, want_shuffle=False)
         except dns.exception.TooBig:
             count //= 2
             continue
         if len(wire) <= room or not count:
             return wire
         if count == 1:
-            response.flags |= dns.flags.TC  # not even one: the client has to come by TCP
+            response.flags |= dns.flags.TC  # not even one answer fits, so the client must use TCP
         count = min(count - 1, count * room // len(wire))
 
 
 def _sets(records: Iterable[Record]) -> list[dns.rrset.RRset]:
-    """As messages have them: all records of one name and kind together."""
+    """Group records into RRsets by name and type."""
     sets: dict[tuple[Name, RdataType], dns.rrset.RRset] = {}
     for name, ttl, data in records:
         key = name, data.rdtype
@@ -189,7 +191,7 @@ def _sets(records: Iterable[Record]) -> list[dns.rrset.RRset]:
 
 
 class _Zone:
-    """One question."""
+    """The lookup of one DNS question in the catalog."""
 
     def __init__(self, agent: Agent, chance: random.Random, client: str, name: Name, kind: RdataType) -> None:
         self._agent = agent
@@ -202,7 +204,7 @@ class _Zone:
         self._datacenter = agent.config.datacenter
 
     def _below_which(self, name: Name) -> Name:
-        """The domain that the name is in, of the two that an agent may have."""
+        """Return the alternate domain if `name` is only under that, and otherwise the main domain."""
         domain = dns.name.from_text(self._config.domain)
         if self._config.alt_domain and not name.is_subdomain(domain):
             other = dns.name.from_text(self._config.alt_domain)
@@ -221,12 +223,12 @@ class _Zone:
         return self._is_backwards or self._name.is_subdomain(self._domain)
 
     def authority(self) -> Record:
-        """Who answers for the domain. That a name is not there, nobody should remember."""
+        """Return the domain's SOA record. Its minimum TTL is 0, so negative responses are not cached."""
         server, people = (dns.name.Name([one, *self._domain.labels]) for one in (b"ns", b"hostmaster"))
         return Record(self._domain, 0, SOA(IN, RdataType.SOA, server, people, 1, 3600, 600, 86400, 0))
 
     async def answer(self) -> Sequence[Found]:
-        """Raises NoSuchName or RequestFailed."""
+        """Return the answer records for the question. Raises NoSuchName or RequestFailed."""
         if self._is_backwards:
             return await self._named_by_address()
         if not self.is_ours:
@@ -238,7 +240,7 @@ class _Zone:
         labels = [
             label.decode(errors="replace").lower() for label in self._name.relativize(self._domain).labels
         ]
-        if any("\0" in label for label in labels):  # which stands between the parts of a key
+        if any("\0" in label for label in labels):  # NUL separates the parts of a row's key
             raise NoSuchName
         for place in reversed(range(len(labels))):
             label, before = labels[place], labels[:place]
@@ -261,25 +263,27 @@ class _Zone:
         return ()
 
     def _be_in(self, datacenter: Sequence[str]) -> None:
-        """`db1.node.DATACENTER`, or `db1.node.DATACENTER.dc`. Raises NoSuchName."""
+        """Select the datacenter from the labels after the kind: DATACENTER or DATACENTER.dc. Raises
+        NoSuchName."""
         if len(datacenter) > 2 or (len(datacenter) == 2 and datacenter[1] != "dc"):
             raise NoSuchName
         if datacenter:
             self._datacenter = datacenter[0]
 
     async def _ask(self, query: Query[Result] | Inquiry[Result]) -> Result:
-        """As it is known: a name should be found as long as anybody knows it. Raises NoSuchName."""
+        """Run a stale query, so that names resolve without a leader. Raises NoSuchName for an unknown
+        datacenter."""
         elsewhere = "" if self._datacenter == self._agent.config.datacenter else self._datacenter
         try:
             options = Options(elsewhere, "stale", token=self._agent.tokens.default)
             return (await self._agent.request(query, options)).result
         except RequestFailed as error:
-            if str(error).endswith(NO_PATH):  # it may have crossed an RPC
+            if str(error).endswith(NO_PATH):  # an RPC hop adds a prefix
                 raise NoSuchName from error
             raise
 
     def _below(self, name: str, kind: str) -> Name | None:
-        """None if DNS cannot have such a name."""
+        """Return the name NAME.KIND.DATACENTER.DOMAIN, or None if it is not a valid DNS name."""
         return _to_name(f"{name.lower()}.{kind}.{self._datacenter}", self._domain)
 
     # --- Services
@@ -296,7 +300,7 @@ class _Zone:
         return self._places(instances[:INSTANCES_MAX], self._config.service_ttl(service))
 
     async def _prepared(self, name: str) -> Sequence[Found]:
-        """As the query sorts them."""
+        """Execute a prepared query, and return the records of its instances in the query's order."""
         here = self._datacenter == self._agent.config.datacenter
         asked = Asked(
             name,
@@ -316,12 +320,12 @@ class _Zone:
         return self._places(found.instances, min(ttl, TTL_MAX))
 
     def _places(self, instances: Sequence[Instance], ttl: int) -> Sequence[Found]:
-        """Where they are, as the question wants it."""
+        """Return SRV or address records for the instances, according to the question's type."""
         if self._kind == RdataType.SRV:
             return _once_each(self._place(one, ttl) for one in instances)
         addresses = (_address_of(one) for one in instances)
         found = _once_each(self._host(address, ttl) for address in addresses)
-        # Of an alias there can be only one, and nothing beside it.
+        # A name can have only one CNAME, and no other records beside it.
         return [one for one in found if one.answer.data.rdtype != RdataType.CNAME] or found[:1]
 
     def _is_well(self, instance: Instance) -> bool:
@@ -329,7 +333,7 @@ class _Zone:
         return states <= {catalog.PASSING} if self._config.only_passing else catalog.CRITICAL not in states
 
     def _place(self, instance: Instance, ttl: int) -> Found | None:
-        """An SRV record, and the address of the name in it."""
+        """Return an instance's SRV record with its target's address, or None if it has no valid target."""
         service, address = instance.service, _address_of(instance)
         ip = _ip(address)
         if ip is None:
@@ -371,7 +375,7 @@ class _Zone:
         return found
 
     def _host(self, address: str, ttl: int) -> Found | None:
-        """The question's name has that address; None if nobody asked for addresses of that kind."""
+        """Return an A, AAAA or CNAME record for `address`, or None if the question is for another type."""
         ip = _ip(address)
         if ip is None:
             name = _to_name(address)
@@ -402,7 +406,7 @@ class _Zone:
 
 
 def _service_and_tag(labels: Sequence[str]) -> tuple[str, str]:
-    """`tag.web`, and tags may have dots; or `_web._tag`, where `_tcp` is none (RFC 2782)."""
+    """Parse `tag.web`, where the tag may have dots, or `_web._tag` (RFC 2782), where `_tcp` means no tag."""
     if len(labels) == 2 and labels[0].startswith("_") and labels[1].startswith("_"):
         tag = labels[1][1:]
         return labels[0][1:], "" if tag == "tcp" else tag
@@ -410,14 +414,14 @@ def _service_and_tag(labels: Sequence[str]) -> tuple[str, str]:
 
 
 def _query_name(labels: Sequence[str]) -> str:
-    """It may have dots; or `_geo._tcp` (RFC 2782)."""
+    """Parse a prepared query's name, which may have dots or the form `_geo._tcp` (RFC 2782)."""
     if len(labels) > 1 and labels[0].startswith("_") and labels[-1].startswith("_"):
         return ".".join(labels[:-1])[1:]
     return ".".join(labels)
 
 
 def _once_each(found: Iterable[Found | None]) -> list[Found]:
-    """Without those that say the same, and without nothing."""
+    """Return the answers without duplicates and without None."""
     return list({one.answer.data: one for one in found if one is not None}.values())
 
 
@@ -426,7 +430,7 @@ def _address_of(instance: Instance) -> str:
 
 
 def _ip(address: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
-    """None: it is somebody's name. An interface behind it ("%eth0") means nothing to others."""
+    """Parse an IP address, dropping any zone ("%eth0"). Returns None for a host name."""
     try:
         return ipaddress.ip_address(address.partition("%")[0])
     except ValueError:
@@ -434,7 +438,7 @@ def _ip(address: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
 
 
 def _to_name(text: str, below: Name = dns.name.root) -> Name | None:
-    """None if DNS cannot have such a name. No character has a meaning but the dot."""
+    """Convert text to a DNS name under `below`, or return None if it is invalid. Only dots are special."""
     labels = text.removesuffix(".").split(".")
     try:
         return Name([*(label.encode() for label in labels), *below.labels])
@@ -449,7 +453,8 @@ def _address_data(ip: ipaddress.IPv4Address | ipaddress.IPv6Address) -> Rdata:
 
 
 def _texts(node: Node) -> Iterable[TXT]:
-    """A node's meta data (RFC 1464), but for what says that it is a text as it is."""
+    """Yield a TXT record for each node metadata pair (RFC 1464). A key with `rfc1035-` gives only its
+    value."""
     for key, value in node.meta.items():
         if key.lower().startswith("rfc1035-"):
             text = value

@@ -1,7 +1,7 @@
-"""Listens for DNS, by datagrams and by streams.
+"""The DNS listener, for UDP and TCP.
 
-What the messages say is in `answers`. That is loaded with the first of them: most agents are never asked, and
-all should start quickly.
+`answers` builds the responses. It is imported at the first query, because most agents never get one, and all
+should start quickly.
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ from splitbrain.impl.net.connection_limit import Guests
 from splitbrain.impl.ports import Address, Listener, Ports
 
 IN_PROGRESS_MAX = 1000
-"""Datagrams that are being answered. More are dropped: their clients ask again."""
+"""The limit of UDP queries in progress. Further ones are dropped, and their clients retry."""
 IDLE_SECONDS = 10.0
-"""A stream on which nothing comes is closed."""
+"""The idle timeout of a TCP connection."""
 
 log = logging.getLogger("agent.dns")
 
 
 class DnsServer:
-    """A port on which names are answered."""
+    """An agent's DNS server, which may listen on several addresses."""
 
     def __init__(self, agent: Agent, ports: Ports) -> None:
         self._agent = agent
@@ -33,11 +33,11 @@ class DnsServer:
         self._guests = Guests(agent.config.http_max_conns_per_client)
         self._tasks: set[asyncio.Task[None]] = set()
         self._in_progress = 0
-        """Datagrams."""
+        """The number of UDP queries being answered."""
         self._open: list[asyncio.DatagramTransport | Listener] = []
 
     async def listen(self, ports: Ports, address: Address) -> None:
-        """One address more. Raises OSError if the port is taken."""
+        """Listen on one more address, for both UDP and TCP. Raises OSError if the port is taken."""
         try:
             self._open.append(await ports.network.datagrams(lambda: _Datagrams(self), address))
             self._open.append(await ports.network.listen(self._stream, address))
@@ -86,7 +86,7 @@ class DnsServer:
         )
 
     async def _talk(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """One message after the other, each behind its length."""
+        """Answer the length-prefixed queries on one TCP connection, one at a time."""
         client = cast(Address, writer.get_extra_info("peername"))[0]
         if not self._guests.admit(client):
             writer.close()
@@ -103,7 +103,7 @@ class DnsServer:
                 async with asyncio.timeout(IDLE_SECONDS):
                     await writer.drain()
         except (TimeoutError, OSError, asyncio.IncompleteReadError):
-            pass  # the client has gone, or has nothing more to ask
+            pass  # the client disconnected or timed out
         finally:
             self._guests.leave(client)
             writer.close()
@@ -122,10 +122,10 @@ class _Datagrams(asyncio.DatagramProtocol):
 
 
 async def serve(agent: Agent, ports: Ports) -> DnsServer:
-    """Listen where the configuration says. Raises OSError if that port is taken.
+    """Start the DNS server on the configured addresses. Raises OSError if a configured port is taken.
 
-    Nobody has to think of a port for DNS who only wants a second agent on a machine: if Consul's is taken and
-    no other was asked for, the agent does without, and says so.
+    If the default port is taken, the agent logs a warning and runs without DNS. A second agent on a machine
+    thus needs no DNS setting.
     """
     server = DnsServer(agent, ports)
     port = agent.config.dns.port

@@ -1,8 +1,8 @@
-"""Consul's HTTP API, version 1, of one agent.
+"""Consul's HTTP API, version 1, as served by one agent.
 
-The HTTP protocol itself is uvicorn's, without its server: it runs on whatever event loop and transports the
-network port has (`server`). `application` finds the handler of a request and turns errors into answers,
-`exchange` and `parameters` are what all handlers share. The handlers themselves are in `impl.features`.
+`server` runs uvicorn's HTTP protocol, without uvicorn's server, on the transports of the network port.
+`application` routes requests and turns errors into responses. `exchange` and `parameters` are shared by all
+handlers, which are in `impl.features`.
 
 Source: Consul, agent/http.go.
 """

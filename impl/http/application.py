@@ -1,11 +1,11 @@
-"""The ASGI application: finds the handler of a request, and turns what goes wrong into an answer.
+"""The ASGI application: routes each request to its handler, and turns errors into responses.
 
 Rules (Consul: agent/http.go)
 -----------------------------
-1. A path is looked up whole, then by its prefix; what is not there is 404 with a text.
-2. OPTIONS answers what is allowed; another method is 405 with the same.
-3. What the request did wrong is 4xx; an error of the cluster is 500 with its text as the body.
-4. A blocking query ends when its client goes away.
+1. A path is matched exactly, then by prefix. An unknown path gets 404 with a message.
+2. OPTIONS returns the allowed methods. An unsupported method gets 405 with the same list.
+3. An invalid request gets 4xx. A cluster error gets 500, with its message as the body.
+4. A blocking query is cancelled when its client disconnects.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class Application:
         self._writers = [ipaddress.ip_network(network) for network in config.writers]
 
     async def __call__(self, scope: MutableMapping[str, Any], receive: Any, send: Send) -> None:
-        """One request. uvicorn's protocol calls it."""
+        """Handle one HTTP request, and record its duration. uvicorn's protocol calls this."""
         began_ns = self._agent.now_ns()
         await self._handle(scope, receive, send)
         taken_ms = (self._agent.now_ns() - began_ns) / 1e6
@@ -89,7 +89,7 @@ class Application:
         length = sum(map(len, response.pieces)) if response.pieces else len(response.body)
         headers.append((b"content-length", b"%d" % length))
         await send({"type": "http.response.start", "status": response.status, "headers": headers})
-        for piece in response.pieces:  # each once the client has read most of those before
+        for piece in response.pieces:  # `send` waits while the client's buffer is full
             await send({"type": "http.response.body", "body": piece, "more_body": True})
         await send({"type": "http.response.body", "body": response.body})
 
@@ -129,7 +129,7 @@ async def _stream(
     status: int, headers: Sequence[tuple[bytes, bytes]], pieces: AsyncIterator[bytes], send: Send
 ) -> None:
     await send({"type": "http.response.start", "status": status, "headers": headers})
-    await send({"type": "http.response.body", "body": b"", "more_body": True})  # so that the head goes out
+    await send({"type": "http.response.body", "body": b"", "more_body": True})  # flush the headers
     try:
         async for piece in pieces:
             await send({"type": "http.response.body", "body": piece, "more_body": True})

@@ -1,4 +1,4 @@
-"""What the HTTP handlers need of the agent behind them. `impl.server` implements and documents it."""
+"""The interface that HTTP handlers need from the agent. `impl.server` implements and documents it."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ class WanPool(Protocol):
 
 
 class Agent(Protocol):
-    """What the API needs of an agent."""
+    """The part of an agent that the HTTP API uses."""
 
     config: AgentConfig
 
@@ -81,7 +81,7 @@ class Agent(Protocol):
         ...
 
     async def authority(self, token: str) -> Authority:
-        """What whoever has the token may do. Raises RequestFailed."""
+        """Return the permissions of an ACL token. Raises RequestFailed."""
         ...
 
     @property
@@ -94,7 +94,7 @@ class Agent(Protocol):
     def events(self) -> Events: ...
 
     async def request(self, request: Request[Result], options: Options) -> Reply[Result]:
-        """Raises RequestFailed."""
+        """Handle a request locally or forward it to a server, and return the reply. Raises RequestFailed."""
         ...
 
     def members(self) -> list[Member]: ...
@@ -106,26 +106,30 @@ class Agent(Protocol):
 
     @property
     def coordinate(self) -> Coordinate:
-        """Where this agent is, as far as it knows."""
+        """This agent's current network coordinate."""
         ...
 
     async def join(self, addresses: Sequence[str], *, wan: bool = False) -> int:
-        """Raises RequestFailed if none was reached."""
+        """Join the agents at these addresses, and return how many were reached. Raises RequestFailed if
+        none."""
         ...
 
     @property
     def reload(self) -> Callable[[], Awaitable[Sequence[str]]]:
-        """Read the configuration files again. Returns what waits for a restart. Raises RequestFailed."""
+        """A function that reloads the configuration files, and returns the keys that need a restart.
+
+        It can raise RequestFailed.
+        """
         ...
 
     async def begin_leaving(self) -> None:
-        """Leave and stop. Returns when the others can know."""
+        """Start leaving the cluster and stopping, and return once the leave has been broadcast."""
         ...
 
     def force_leave(self, name: str, prune: bool, *, wan: bool = False) -> None: ...
 
     def now_ns(self) -> int:
-        """For measuring how long something takes."""
+        """Return the monotonic time, for measuring durations."""
         ...
 
     @property
@@ -138,9 +142,9 @@ class Agent(Protocol):
     def counters(self) -> dict[str, int]: ...
 
     def new_id(self) -> str:
-        """A UUID that nobody has."""
+        """Return a new random UUID."""
         ...
 
     def wall_time(self) -> str:
-        """Now, in ISO 8601."""
+        """Return the wall-clock time in ISO 8601."""
         ...

@@ -1,5 +1,7 @@
-"""JSON that clients send, read as Go reads it: names in any case, null as if it were not there, and no field
-that nobody knows. Names may have underscores, too, as they have in configuration files.
+"""Decodes JSON request bodies as Go does: names are case-insensitive, null means absent, and unknown fields
+fail.
+
+Names may also contain underscores, as they do in configuration files.
 
     given = await read(exchange, RegisterRequest)
 """
@@ -20,12 +22,12 @@ Kind = TypeVar("Kind", bound=msgspec.Struct)
 
 BODY_BYTES_MAX = 1024 * 1024
 DEPTH_MAX = 64
-"""Of objects within objects, where anything may be said. Deeper ones can be read and not passed on: whoever
-tried where the stack is deeper, ended."""
+"""The nesting limit for free-form fields. A much deeper value could be decoded here, and then overflow the
+stack where it is forwarded."""
 
 
 async def read(exchange: Exchange, kind: type[Kind], *, optional: bool = False) -> Kind:
-    """The body as this struct, of which each field has a default. Raises HttpError 400."""
+    """Decode the request body as `kind`, whose fields must all have defaults. Raises HttpError 400."""
     body = await exchange.body(BODY_BYTES_MAX)
     if optional and not body:
         return kind()
@@ -36,7 +38,7 @@ async def read(exchange: Exchange, kind: type[Kind], *, optional: bool = False) 
 
 
 def decode(data: bytes, kind: type[Kind]) -> Kind:
-    """Raises ValueError, whatever is wrong."""
+    """Decode JSON bytes as `kind`. Raises ValueError for any invalid input."""
     try:
         value = msgspec.json.decode(data)
     except (msgspec.MsgspecError, RecursionError) as error:
@@ -45,29 +47,29 @@ def decode(data: bytes, kind: type[Kind]) -> Kind:
 
 
 def convert(value: Any, kind: type[Kind]) -> Kind:
-    """Raises ValueError, whatever is wrong."""
+    """Convert a decoded JSON or HCL value to `kind`. Raises ValueError for any invalid input."""
     try:
         made = msgspec.convert(_named(value, _type_info(kind)), kind)
-        msgspec.msgpack.encode(made)  # it goes to other agents: numbers have 64 bits there
+        msgspec.msgpack.encode(made)  # RPC must be able to carry it: numbers are limited to 64 bits
     except (msgspec.MsgspecError, RecursionError, OverflowError) as error:
         raise ValueError(str(error)) from error
     return made
 
 
 _type_info = cache(inspect.type_info)
-"""It takes milliseconds."""
+"""The cached form of `inspect.type_info`, which takes milliseconds."""
 
 
 @cache
 def _fields(kind: type[msgspec.Struct]) -> Mapping[str, tuple[str, inspect.Type]]:
-    """By their names in lower case."""
+    """Return a struct's encoded field names and types, keyed by the name in lower case."""
     info = _type_info(kind)
     assert isinstance(info, inspect.StructType)
     return {field.encode_name.lower(): (field.encode_name, field.type) for field in info.fields}
 
 
 def _named(value: Any, kind: inspect.Type) -> Any:
-    """The same, with the fields' names as the structs have them."""
+    """Return `value` with its field names spelled as in the struct `kind`, and with null fields removed."""
     match kind, value:
         case inspect.StructType(), dict():
             named = {}
@@ -93,7 +95,7 @@ def _named(value: Any, kind: inspect.Type) -> Any:
 
 
 def _check_depth(value: Any, left: int) -> None:
-    """Raises ValueError."""
+    """Raise ValueError if `value` is nested more than `left` levels deep."""
     if isinstance(value, dict | list):
         if not left:
             raise ValueError(f"there is something more than {DEPTH_MAX} deep in it")

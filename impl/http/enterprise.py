@@ -1,9 +1,10 @@
-"""Parameters of Consul Enterprise, which a client must not believe to be heard.
+"""Refuses Consul Enterprise's namespace and partition parameters, instead of silently ignoring them.
 
-Whoever asks for the keys of a namespace would else get those of all. They are refused where they would choose
-something, and overheard elsewhere: the official client has them in every request.
+Otherwise a client that asks for one namespace's keys would get all keys. They are refused only on endpoints
+where they would select data. Elsewhere they are ignored, because the official client sends them in every
+request.
 
-Source: Consul, agent/http_oss.go; where it looks, tried on 1.15.4.
+Source: Consul, agent/http_oss.go. The endpoints were determined by testing Consul 1.15.4.
 """
 
 from __future__ import annotations
@@ -22,14 +23,14 @@ _OF_PARTITIONS = (
     *(b"/v1/agent/members", b"/v1/agent/force-leave/", b"/v1/agent/join/"),
     *(b"/v1/catalog/nodes", b"/v1/coordinate/node"),
 )
-"""These know no namespaces."""
+"""The endpoints that take a partition but no namespace."""
 _OF_NEITHER = (b"/v1/catalog/datacenters",)
 
 _NAMES = {b"x-consul-namespace", b"x-consul-partition"}
 
 
 def refuse(path: bytes, query: bytes, headers: Iterable[Header]) -> None:
-    """Raises HttpError 400 if the request has one that counts."""
+    """Raise HttpError 400 if the request selects a namespace or partition that its endpoint would use."""
     named = {name for name, value in headers if name in _NAMES and value}
     if not named and b"ns=" not in query and b"partition=" not in query:
         return

@@ -1,5 +1,4 @@
-"""One HTTP request and its response, as the handlers see them: common parameters and headers are dealt with
-here.
+"""`Exchange`, the handlers' view of one HTTP request. It deals with the common parameters and headers.
 
 async def get(exchange: Exchange) -> Response:
     reply = await exchange.ask(Get(parse_key(exchange.path)))
@@ -28,10 +27,10 @@ Item = TypeVar("Item")
 Receive = Callable[[], Awaitable[MutableMapping[str, Any]]]
 
 ITEMS_AT_A_TIME = 500
-"""Of a list, until others have their turn: about a millisecond."""
+"""How many list items are encoded before yielding to the event loop. They take about a millisecond."""
 
 FILTERED_AT_A_TIME = 20
-"""A filter may be long."""
+"""How many items are filtered before yielding. It is small because a filter expression may be long."""
 
 LEADER_KNOWN: Header = (b"x-consul-knownleader", b"true")
 LEADER_UNKNOWN: Header = (b"x-consul-knownleader", b"false")
@@ -41,77 +40,78 @@ FILTERED: Header = (b"x-consul-results-filtered-by-acls", b"true")
 
 
 class Exchange(NamedTuple):
-    """A request, in the form in which it came."""
+    """One HTTP request, with methods to query the cluster and to build the response."""
 
     agent: Agent
     method: str
     path: bytes
-    """Percent-encoded, and without the prefix that the handler was found by."""
+    """The rest of the path after the route's prefix, still percent-encoded."""
     query: bytes
-    """What stands behind the question mark."""
+    """The raw query string."""
     headers: list[Header]
-    """Names in lower case."""
+    """The request headers, with names in lower case."""
     receive: Receive
     client: str = ""
-    """Its address, if it has one."""
+    """The client's IP address; empty on a Unix socket."""
 
     @property
     def parameters(self) -> Parameters:
-        """Raises HttpError 400 if they are not UTF-8."""
+        """The query parameters by name. Raises HttpError 400 if they are not UTF-8."""
         return parse_parameters(self.query)
 
     @property
     def datacenter(self) -> str:
-        """Which one is asked. Raises HttpError 400."""
+        """The target datacenter: `?dc`, or else the agent's own. Raises HttpError 400."""
         return self.parameters.get("dc", "") or self.agent.config.datacenter
 
     @property
     def given_token(self) -> str:
-        """Empty if the client has given none."""
+        """The ACL token in the request; empty if there is none."""
         if b"token=" in self.query and (given := self.parameters.get("token")):
             return given
         return _token_in(self.headers)
 
     @property
     def token(self) -> str:
-        """The client's; or the agent's own for those that have none."""
+        """The effective ACL token: the request's, or else the agent's default token."""
         return self.given_token or self.agent.tokens.default
 
     @property
     def options(self) -> Options:
-        """How it is to be answered, and to whom. Raises HttpError 400."""
+        """The request's datacenter, consistency mode, blocking parameters and token. Raises HttpError 400."""
         options = parse_options(self.query)
         if not self.agent.tokens.default and b"token=" not in self.query:
             for name, _ in self.headers:
                 if name in TOKEN_HEADERS:
                     break
-            else:  # as with most requests: they are not to pay for it
+            else:  # fast path: most requests have no token
                 return options
         token = self.token
         return msgspec.structs.replace(options, token=token) if token else options
 
     async def authority(self) -> Authority:
-        """What the client may do. Raises RequestFailed."""
+        """Return the permissions of the request's token. Raises RequestFailed."""
         return await self.agent.authority(self.token)
 
     def hidden(self, count: int) -> tuple[Header, ...]:
-        """Says that there is more than the client may see, if he has shown who he is."""
+        """Return the header that reports ACL filtering, if `count` items were hidden and there is a token."""
         return (FILTERED,) if count and self.token else ()
 
     def values(self, name: str) -> list[str]:
-        """All that a parameter is given, if it may be given several times. Raises HttpError 400."""
+        """Return all values of a repeatable query parameter. Raises HttpError 400."""
         if name not in self.parameters:
             return []
         return parse_qs(self.query.decode(), keep_blank_values=True).get(name, [])
 
-    # What the cluster says
+    # --- Requests to the cluster
 
     async def ask(
         self, request: Query[Result] | Inquiry[Result] | Order[Result], *, at_once: bool = False
     ) -> Reply[Result]:
-        """As the parameters want it answered. Raises RequestFailed, ClientGone or HttpError.
+        """Send a request to the cluster with this HTTP request's options, and return the reply.
 
-        `at_once`: it is no query that could wait for its answer to change.
+        With `at_once`, `?index` is ignored and the request never blocks. Raises RequestFailed, ClientGone or
+        HttpError.
         """
         options = self.options
         if not options.min_index:
@@ -124,7 +124,7 @@ class Exchange(NamedTuple):
         return await self.while_there(self.agent.request(request, options))
 
     async def while_there(self, work: Awaitable[Result]) -> Result:
-        """What may take long is given up when nobody waits for it any more. Raises ClientGone."""
+        """Await `work`. If the client disconnects first, cancel it and raise ClientGone."""
         asking = asyncio.ensure_future(work)
         gone = asyncio.ensure_future(self._client_gone())
         try:
@@ -141,23 +141,24 @@ class Exchange(NamedTuple):
             pass
 
     async def apply(self, command: Command[Result], datacenter: str = "") -> Result:
-        """Change the state, of the datacenter that the body names, if it names one. Raises RequestFailed."""
+        """Apply a command and return its result. A given `datacenter` overrides `?dc`. Raises
+        RequestFailed."""
         options = self.options
         if datacenter:
             options = msgspec.structs.replace(options, datacenter=datacenter)
         return (await self.agent.request(command, options)).result
 
-    # What the client says and is told
+    # --- The request body and the response
 
     def content_length(self) -> int | None:
-        """As announced; None if the body comes in chunks until it ends."""
+        """Return the Content-Length header's value, or None if there is none, as with a chunked body."""
         for name, value in self.headers:
             if name == b"content-length":
                 return int(value)
         return None
 
     async def body(self, size_max: int) -> bytes:
-        """The whole body. Raises HttpError if it is larger, ClientGone if it never comes."""
+        """Read the whole body. Raises HttpError 413 beyond `size_max`, and ClientGone on a disconnect."""
         announced = self.content_length()
         if announced is not None and announced > size_max:
             raise _too_large(announced, size_max)
@@ -173,15 +174,14 @@ class Exchange(NamedTuple):
                 return bytes(body)
 
     def json(self, value: object, *headers: Header) -> Response:
-        """A response with the value as JSON; with `?pretty`, and always by an agent in -dev, for people to
-        read."""
+        """Return a JSON response with `value`. It is indented with `?pretty`, and always in -dev mode."""
         body = _encode(value)
         if self.agent.config.dev or (b"pretty" in self.query and "pretty" in self.parameters):
             body = msgspec.json.format(body, indent=4) + b"\n"
         return Response(200, (JSON, *headers), body)
 
     def wants(self) -> Callable[[Mapping[str, Any]], bool]:
-        """Whether the client's `?filter=` wants what it would be shown. Both raise HttpError 400."""
+        """Return the predicate for `?filter=`, over JSON objects. Both can raise HttpError 400."""
         if b"filter" not in self.query or "filter" not in self.parameters:
             return lambda shown: True
         return wanted(self.parameters["filter"])
@@ -189,7 +189,7 @@ class Exchange(NamedTuple):
     async def json_list(
         self, items: Sequence[Item], shown: Callable[[Item], object], *headers: Header
     ) -> Response:
-        """`json` of them all, as they are shown; of a long list, others have their turn in between."""
+        """Return a JSON list of the items as converted by `shown`. A long list is encoded in batches."""
         if len(items) <= ITEMS_AT_A_TIME or self.agent.config.dev or b"pretty" in self.query:
             return self.json([shown(item) for item in items], *headers)
         pieces = []
@@ -202,12 +202,12 @@ class Exchange(NamedTuple):
     async def json_chosen(
         self, items: Sequence[Item], shown: Callable[[Item], object], *headers: Header
     ) -> Response:
-        """`json_list` of those that the client's filter wants; others have their turn in between."""
+        """Return a response like `json_list`, with only the items that match `?filter=`."""
         if "filter" not in self.parameters:
             return await self.json_list(items, shown, *headers)
         wants, chosen = self.wants(), []
         for number, one in enumerate(map(shown, items), 1):
-            if wants(msgspec.json.decode(_encode(one))):  # some of it may be JSON already
+            if wants(msgspec.json.decode(_encode(one))):  # parts of it may already be encoded
                 chosen.append(one)
             if number % FILTERED_AT_A_TIME == 0:
                 await asyncio.sleep(0)
@@ -226,13 +226,13 @@ def _token_in(headers: Sequence[Header]) -> str:
 
 
 def worth(reply: Reply[Any]) -> tuple[Header, ...]:
-    """The headers that say what a query's result is worth."""
+    """Return the headers for a query's reply: its index, its freshness, and whether ACLs filtered it."""
     index = (b"x-consul-index", b"%d" % reply.index)
     return (index, *freshness(reply), FILTERED) if reply.filtered else (index, *freshness(reply))
 
 
 def freshness(reply: Reply[Any]) -> tuple[Header, Header]:
-    """Those of `worth` that have to do with the server and not with the result."""
+    """Return the X-Consul-KnownLeader and X-Consul-LastContact headers for a reply."""
     contact_ms = reply.last_contact_ms
     return (
         LEADER_KNOWN if reply.known_leader else LEADER_UNKNOWN,
@@ -241,7 +241,7 @@ def freshness(reply: Reply[Any]) -> tuple[Header, Header]:
 
 
 class Route(NamedTuple):
-    """Where requests go."""
+    """The allowed methods and the handler of one path."""
 
     methods: tuple[str, ...]
     handler: Callable[[Exchange], Awaitable[Response]]

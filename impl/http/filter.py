@@ -1,9 +1,9 @@
-"""`?filter=`: which objects of a list a client wants, as an expression over what it would be shown.
+"""`?filter=`: boolean expressions that select the objects of a JSON list.
 
     Service.Port == 80 and not ("canary" in Service.Tags or Node.Meta.rack is empty)
 
-A selector's names are those of the JSON; what is not plain stands in brackets, `Meta["a b"]`. A name that an
-object of the list does not have is a mistake, but for keys of maps, which are empty then.
+Selectors use the JSON field names. A name with special characters goes in brackets: `Meta["a b"]`. Selecting
+a field that an object lacks is an error, but a missing map key counts as empty.
 
 Source: https://github.com/hashicorp/go-bexpr, grammar/grammar.peg.
 """
@@ -22,10 +22,10 @@ Wanted = Callable[[Mapping[str, Any]], bool]
 
 LENGTH_MAX = 4096
 DEPTH_MAX = 32
-"""Parentheses and `not` within each other."""
+"""The nesting limit for parentheses and `not`."""
 
 MAPS = frozenset({"Meta", "NodeMeta", "ServiceMeta", "TaggedAddresses", "ServiceTaggedAddresses"})
-"""Whose keys are anybody's."""
+"""The fields that are maps with user-defined keys."""
 
 _TOKEN = re.compile(
     r'\s*(?:(?P<text>"(?:[^"\\]|\\.)*"|`[^`]*`)|(?P<sign>==|!=|\(|\)|\[|\]|\.)|(?P<word>[^\s()\[\]".`=!]+))'
@@ -33,12 +33,12 @@ _TOKEN = re.compile(
 
 
 class _Parser:
-    """Recursive descent: `or` binds least, then `and`, then `not`."""
+    """A recursive descent parser for filters. `or` has the lowest precedence, then `and`, then `not`."""
 
     def __init__(self, text: str) -> None:
         self._text = text
         self._tokens: list[tuple[str, str]] = []
-        """Each with its kind."""
+        """The tokens as (kind, text) pairs."""
         position = 0
         while text[position:].strip():
             token = _TOKEN.match(text, position)
@@ -62,7 +62,7 @@ class _Parser:
         return self._tokens[self._at][1] if self._at < len(self._tokens) else ""
 
     def _take(self, *words: str) -> bool:
-        """Whether these come next; then they are behind."""
+        """Consume `words` if they are the next tokens, and return whether they were."""
         ahead = [token for _, token in self._tokens[self._at : self._at + len(words)]]
         if ahead != list(words):
             return False
@@ -132,7 +132,7 @@ class _Parser:
         self._at += 1
         if kind == "text":
             return re.sub(r"\\(.)", r"\1", token[1:-1]) if token[0] == '"' else token[1:-1]
-        while kind == "word" and self._take("."):  # a number
+        while kind == "word" and self._take("."):  # a decimal number
             token += f".{self._next()}"
             self._at += 1
         return token
@@ -158,7 +158,7 @@ def _compared(path: tuple[str, ...], asked: Callable[[Any, str], bool], value: s
 
 
 def _select(shown: Any, path: tuple[str, ...]) -> Any:
-    """Raises HttpError."""
+    """Return the value at a selector's path in a JSON object. Raises HttpError 400 for an unknown field."""
     of = ""
     for name in path:
         if isinstance(shown, Mapping) and (name in shown or of in MAPS):
@@ -193,7 +193,10 @@ def _contains(value: Any, text: str) -> bool:
 
 @lru_cache(256)
 def wanted(expression: str) -> Wanted:
-    """Raises HttpError 400, at once or for the first object."""
+    """Compile a filter expression to a predicate.
+
+    Raises HttpError 400 for a syntax error. The predicate raises it for an unknown selector.
+    """
     if len(expression) > LENGTH_MAX:
         raise HttpError(
             400, f"Failed to create boolean expression evaluator: it is over {LENGTH_MAX} characters"

@@ -1,12 +1,12 @@
-"""What stands behind the question mark, and keys in paths.
+"""Parses query strings, and keys in paths.
 
 Rules
 -----
-1. A parameter without a value is there (`?stale`); of one that is given twice, the first counts.
-2. What is not UTF-8 once it is percent-decoded is refused: it could not come out again as it went in.
-3. Numbers and durations are Go's: no blanks, no underscores, no sign.
+1. A parameter without a value counts as present (`?stale`). If one is repeated, its first value is used.
+2. Text that is not UTF-8 after percent-decoding is refused, because it could not be returned unchanged.
+3. Numbers and durations have Go's syntax: no spaces, no underscores, no sign.
 
-Parsed parameters are cached by their text, if it is short: clients ask with the same few again and again.
+The results for short query strings are cached, because clients repeat the same few.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ Parameters = Mapping[str, str]
 
 SECOND_NS = 1_000_000_000
 WAIT_NS_MAX = 600 * SECOND_NS
-"""A blocking query waits no longer, whatever is asked for (Consul: maxQueryTime)."""
+"""The upper bound of a blocking query's wait time (Consul: maxQueryTime)."""
 UNSIGNED_MAX = 2**64 - 1
 CACHE_SIZE = 1024
 CACHED_BYTES_MAX = 256
-"""A longer query is parsed each time: it may have 64 kB, and what becomes of that ten times as many."""
+"""The longest query string that is cached. One may have 64 kB, and its parsed form ten times as much."""
 
 _BROKEN_ESCAPE = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 
@@ -38,7 +38,7 @@ _Parsed = TypeVar("_Parsed")
 
 
 def _cached(parse: Callable[[bytes], _Parsed]) -> Callable[[bytes], _Parsed]:
-    """The same, remembering what became of the last short queries."""
+    """Decorate a parser with an LRU cache for short query strings."""
     remembering = lru_cache(CACHE_SIZE)(parse)
 
     @wraps(parse)
@@ -50,7 +50,7 @@ def _cached(parse: Callable[[bytes], _Parsed]) -> Callable[[bytes], _Parsed]:
 
 @_cached
 def parse_parameters(query: bytes) -> Parameters:
-    """By name. Raises HttpError 400 if it is not UTF-8."""
+    """Parse a query string into its values by name. Raises HttpError 400 if it is not UTF-8."""
     try:
         pairs = parse_qsl(query.decode(), keep_blank_values=True, errors="strict")
     except UnicodeDecodeError:
@@ -60,7 +60,8 @@ def parse_parameters(query: bytes) -> Parameters:
 
 @_cached
 def parse_options(query: bytes) -> Options:
-    """How a query is to be answered. Raises HttpError 400 with Consul's texts."""
+    """Parse the datacenter, consistency and blocking parameters. Raises HttpError 400 with Consul's
+    messages."""
     parameters = parse_parameters(query)
     wait_ns = _duration(parameters.get("wait", ""), "Invalid wait time")
     max_stale = parameters.get("max_stale", "")
@@ -84,8 +85,8 @@ def parse_options(query: bytes) -> Options:
 
 
 def parse_unsigned(text: str, error: str) -> int:
-    """A decimal number of at most 64 bits. Raises HttpError 400 with the given text."""
-    if text.isascii() and text.isdecimal() and len(text) <= 20:  # more digits could only be zeros
+    """Parse an unsigned 64-bit decimal number. Raises HttpError 400 with the message `error`."""
+    if text.isascii() and text.isdecimal() and len(text) <= 20:  # more digits could only be leading zeros
         value = int(text)
         if value <= UNSIGNED_MAX:
             return value
@@ -104,13 +105,13 @@ def parse_key(path: bytes) -> str:
     except UnicodeDecodeError:
         raise HttpError(400, "Invalid key name: it is not UTF-8") from None
     if not key.isprintable():
-        # Consul: disable_http_unprintable_char_filter, which is off unless told otherwise.
+        # Consul does this too, unless disable_http_unprintable_char_filter is set.
         raise HttpError(400, "Invalid key name: it has unprintable characters")
     return key
 
 
 def refuse_conflict(parameters: Parameters, *names: str) -> None:
-    """Raises HttpError 400 if more than one of these is there."""
+    """Raise HttpError 400 if more than one of the parameters `names` is present."""
     if sum(name in parameters for name in names) > 1:
         raise HttpError(400, f"Conflicting flags: {urlencode(sorted(parameters.items()))}\n")
 

@@ -1,4 +1,4 @@
-"""What is sent back."""
+"""The HTTP response type, and the exceptions that end a handler early."""
 
 from __future__ import annotations
 
@@ -12,19 +12,20 @@ JSON: Header = (b"content-type", b"application/json")
 
 
 class Response(NamedTuple):
-    """The body's length is added to the headers."""
+    """An HTTP response. The application adds the Content-Length header."""
 
     status: int
     headers: tuple[Header, ...] = ()
     body: bytes = b""
     pieces: Sequence[bytes] = ()
-    """In place of a long body: to put it together would take as long as to make it."""
+    """A long body in pieces, instead of `body`. Joining them would take as long as encoding them."""
     stream: AsyncIterator[bytes] | None = None
-    """In place of a body: pieces, each sent as it comes, until there are no more or the client has gone."""
+    """A streamed body, instead of `body`. Each piece is sent at once, until it ends or the client
+    disconnects."""
 
 
 class HttpError(Exception):
-    """The request is answered with this status, and the text as its body."""
+    """An error that becomes a response with this status, and with the message as its body."""
 
     def __init__(self, status: int, text: str, *headers: Header) -> None:
         super().__init__(text)
@@ -33,4 +34,4 @@ class HttpError(Exception):
 
 
 class ClientGone(Exception):
-    """The client has closed the connection: there is nobody to answer."""
+    """The client has closed the connection, so no response can be sent."""

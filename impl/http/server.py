@@ -1,7 +1,7 @@
-"""uvicorn's HTTP protocol on the agent's own listener, without uvicorn's server.
+"""Runs uvicorn's HTTP protocol on the agent's own listeners, without uvicorn's server.
 
-The protocol class speaks HTTP/1.1 on whatever transport it is given; what its server adds (signals, workers,
-sockets, the Date header) belongs to the agent or is not needed.
+The protocol class speaks HTTP/1.1 on any transport. What uvicorn's server adds (signals, workers, sockets,
+the Date header) is done by the agent or is not needed.
 """
 
 from __future__ import annotations
@@ -26,26 +26,26 @@ from splitbrain.impl.tls.stream import Session, TlsProtocol
 log = logging.getLogger("agent.http")
 
 KEEP_ALIVE_SECONDS = 90
-"""An idle connection is closed after this (Go's default for clients, so that they close first, is 90 s)."""
+"""The idle timeout of a connection. Go's clients use 90 s too, and so usually close first."""
 
 HEAD_BYTES_MAX = 1024 * 1024
-"""More in front of a body, or behind it, is not taken (Go's default, net/http, DefaultMaxHeaderBytes)."""
+"""The size limit for a request's headers or trailers (Go's default: net/http, DefaultMaxHeaderBytes)."""
 
 HEAD_SECONDS = 10.0
-"""A head that has begun has to be over by then."""
+"""How long a client may take to send a request's headers after their first byte."""
 
 DISCARDED_BYTES_MAX = 4 * 1024 * 1024
-"""How much of a body is still read after its request was answered. Then the connection is closed."""
+"""How much of a body is read and discarded after the response was sent, before the connection is closed."""
 
 CLOSE_SECONDS = 1.0
-"""How long requests in progress have when the server closes, and once more to notice that it has."""
+"""How long a closing server waits for requests in progress, both before and after it aborts their
+connections."""
 
 
 class _InOrder(dict[Any, None]):
-    """As much of a set as uvicorn needs, in the order in which it was filled.
+    """An insertion-ordered set, with only the methods that uvicorn uses.
 
-    Of connections, a plain one has the order of addresses in memory: they would be closed in another one each
-    time.
+    A plain set orders connections by memory address, so they would close in a different order in each run.
     """
 
     def add(self, value: Any) -> None:
@@ -56,18 +56,18 @@ class _InOrder(dict[Any, None]):
 
 
 class _Protocol(HttpToolsProtocol):
-    """uvicorn's, which would take in a head without end, in any time, and from any number of connections."""
+    """uvicorn's protocol, with limits on header size, header time and connections per client."""
 
     guests: Guests
     _guest: str | None = None
-    """The client's address, as long as it counts."""
+    """The client's IP address, if the connection counts toward the limit per client."""
     _head_bytes = 0
-    """What has come since the parser last had something to show for it, roughly: the head is not over yet."""
+    """The approximate number of bytes received of headers that are still incomplete."""
     _discarded_bytes = 0
     _in_message = False
-    """Between the end of a head and that of its body."""
+    """Whether a request's headers are complete and its body is not."""
     _deadline: asyncio.TimerHandle | None = None
-    """When the connection ends unless the head does; before the first byte, unless one comes."""
+    """The timer that closes the connection if the first byte, or the end of the headers, comes too late."""
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         super().connection_made(transport)
@@ -105,7 +105,8 @@ class _Protocol(HttpToolsProtocol):
 
     def _refuse(self, answer: bytes) -> None:
         if not self.transport.is_closing():
-            if self.cycle is None or self.cycle.response_complete:  # else it would pass for that answer
+            # otherwise the client would take it for the pending response
+            if self.cycle is None or self.cycle.response_complete:
                 self.transport.write(answer)
             self.transport.close()
 
@@ -134,14 +135,14 @@ def _refusal(status: str, text: str) -> bytes:
 
 _HEAD_TOO_LARGE = _refusal("431 Request Header Fields Too Large", "Request Header Fields Too Large")
 _HEAD_TOO_SLOW = _refusal("408 Request Timeout", "Request Timeout")
-_TOO_MANY_CONNECTIONS = _refusal(  # in Consul's words (agent/http.go)
+_TOO_MANY_CONNECTIONS = _refusal(  # Consul's message (agent/http.go)
     "429 Too Many Requests",
     "Your IP is issuing too many concurrent connections, please rate limit your calls\n",
 )
 
 
 class HttpServer:
-    """A listening API."""
+    """The running HTTP and HTTPS listeners of one agent."""
 
     def __init__(self, listeners: Sequence[Listener], state: ServerState) -> None:
         self._listeners = listeners
@@ -149,17 +150,17 @@ class HttpServer:
 
     @property
     def port(self) -> int:
-        """Of the first address."""
+        """The port of the first listener."""
         return self._listeners[0].address[1]
 
     async def close(self) -> None:
-        """Take no more connections, give requests in progress a moment, and end the rest."""
+        """Stop accepting connections, wait briefly for requests in progress, and cancel the rest."""
         for listener in self._listeners:
             listener.close()
         for protocol in list(self._state.connections):
             cast(Any, protocol).shutdown()
         await self._await_requests()
-        # Handlers notice that their client has gone, and end by themselves.
+        # Handlers see this as a client disconnect, and finish by themselves.
         for protocol in list(self._state.connections):
             cast(Any, protocol).transport.abort()
         await self._await_requests()
@@ -172,7 +173,7 @@ class HttpServer:
 
 
 def _hand_over(path: str, where: HttpConfig) -> None:
-    """Let those use a unix socket who may."""
+    """Give a Unix socket its configured owner and mode."""
     if where.socket_owner != (-1, -1):
         os.chown(path, *where.socket_owner)
     if where.socket_mode is not None:
@@ -180,14 +181,14 @@ def _hand_over(path: str, where: HttpConfig) -> None:
 
 
 class _Closed(asyncio.Protocol):
-    """For whom there is nobody."""
+    """A protocol that closes each connection at once. HTTPS uses it while there is no certificate."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         transport.close()
 
 
 async def serve(agent: RoutedAgent, ports: Ports) -> HttpServer:
-    """Listen where the configuration says. Raises OSError if the port is taken."""
+    """Start the HTTP server on the configured addresses. Raises OSError if a port is taken."""
     config = Config(
         cast(Any, Application(agent)),
         interface="asgi3",
@@ -214,7 +215,8 @@ async def serve(agent: RoutedAgent, ports: Ports) -> HttpServer:
         return made
 
     def secure() -> asyncio.Protocol:
-        """With the certificate of the present, which a reload may exchange, and may take away."""
+        """Create the protocol for an HTTPS connection with the current certificate, which a reload may
+        change."""
         context = agent.tls.https
         if context is None:
             return _Closed()
