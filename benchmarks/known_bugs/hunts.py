@@ -88,6 +88,7 @@ class Hunt:
     def _take_failures(self, waiting: dict[Row, Result]) -> Iterator[tuple[Row, Failure]]:
         """Yield the failures of the rows in `waiting`, and remove those rows."""
         record = self._read_record()
+        own = {option.partition("=")[0] for option in self._release.options}
         for entry in sorted(record.entries if record else (), key=lambda entry: entry.judged_seconds):
             run = next(iter(entry.trial_runs), None)
             if run is None or run.folder is None or run.outcome not in store.FAILED:
@@ -95,7 +96,7 @@ class Hunt:
             directory = str(self._directory / run.folder)
             if directory not in self._results:
                 self._results[directory] = store.read_results(Path(directory))
-            options = [one for one in entry.command[2:] if not one.startswith(("--system=", "--agent="))]
+            options = [one for one in entry.command[2:] if one.partition("=")[0] not in own]
             for row, result in list(waiting.items()):
                 evidence = row.find_symptom(self._results[directory]) if row.has_trigger(options) else None
                 if evidence is not None and all(one.run != directory for one in result.rejected):

@@ -30,7 +30,7 @@ class Failure(msgspec.Struct, kw_only=True):
     seconds: float
     """The time from the start of the hunt to the trial's verdict."""
     options: list[str]
-    """The options of `splitbrain test` that repeat the trial, without `--system` and `--agent`."""
+    """The options of `splitbrain test` that repeat the trial, without those of the release."""
     evidence: str
     run: str
     """The trial's directory."""

@@ -1,0 +1,98 @@
+"""The rules of the benchmark of published bugs."""
+
+import re
+from dataclasses import replace
+
+import pytest
+
+from benchmarks.known_bugs import __main__ as command
+from benchmarks.known_bugs import confirmation, results
+from benchmarks.known_bugs.releases import InstallError, Release, _run
+from benchmarks.known_bugs.rows import ROWS, Row
+from splitbrain.harness import registry
+from splitbrain.harness.store import Results
+from splitbrain.harness.verdict import Evidence, Verdict
+
+ROW = Row(1, "Lost", "https://example.org", Release("etcd", "1"), Release("etcd", "2"), "set-full/lost")
+
+
+def outcome(name, kind="lost"):
+    evidence = [Evidence(kind=kind, summary="7 is gone")]
+    verdict = Verdict(checker="set-full", valid=name, summary="", evidence=evidence)
+    return Results(
+        outcome=name, summary=name, verdicts=[verdict], problems=[], operations=1, counts={}, seconds=1
+    )
+
+
+LOST, STALE, VALID, UNKNOWN = (
+    outcome("invalid"),
+    outcome("invalid", "stale"),
+    outcome("valid"),
+    outcome("unknown"),
+)
+
+
+def test_every_row_names_a_system_and_has_valid_patterns():
+    assert [row.number for row in ROWS] == list(range(1, 24))
+    for row in ROWS:
+        assert row.affected.system == row.fixed.system in registry.SYSTEMS
+        assert re.match(row.symptom, "") is None
+        re.compile(row.trigger)
+
+
+def test_only_a_violation_of_the_published_kind_is_the_symptom():
+    assert ROW.find_symptom(LOST) == "set-full/lost: 7 is gone"
+    assert [ROW.find_symptom(one) for one in (STALE, outcome("allowed"), UNKNOWN)] == [None] * 3
+
+
+@pytest.mark.parametrize(
+    ("affected", "fixed", "is_confirmed", "fixed_runs"),
+    [
+        ([LOST] * 4, [VALID] * 5, True, 5),
+        ([LOST, VALID, STALE, VALID], [STALE] * 20, True, 20),
+        ([VALID] * 12, [VALID] * 65, True, 65),
+        ([LOST] * 4, [UNKNOWN, None, *[VALID] * 5], True, 5),
+        ([LOST] * 4, [*[VALID] * 4, LOST], False, 5),
+        ([LOST] * 4, [UNKNOWN] * 12, False, 0),
+    ],
+)
+def test_the_fixed_version_gets_five_times_the_runs_that_a_failure_needs(
+    monkeypatch, affected, fixed, is_confirmed, fixed_runs
+):
+    left = {ROW.affected.options[1]: iter(affected), ROW.fixed.options[1]: iter(fixed)}
+    monkeypatch.setattr(confirmation, "run_test", lambda words: next(left[words[-1]]))
+    failure = results.Failure(seconds=1, options=[], evidence="", run="")
+    assert confirmation.confirm(ROW, failure) is is_confirmed
+    assert (failure.affected.runs, failure.fixed.runs) == (len(affected), fixed_runs)
+
+
+def test_a_failed_installation_names_the_command_and_its_log(tmp_path):
+    with pytest.raises(InstallError, match=r"`false` exited with 1; see .*install\.log"):
+        _run(tmp_path, "false")
+    with pytest.raises(InstallError, match="no-such-client is not installed"):
+        _run(tmp_path, "no-such-client")
+
+
+class Planted(Release):
+    """proconsul in the simulator, with the bug that `version` names."""
+
+    @property
+    def options(self):
+        return ["--world=sim", "--workload=set", "--nemesis=none", "--time-limit=2", f"--bug={self.version}"]
+
+    def install(self):
+        pass
+
+
+@pytest.mark.nightly
+def test_a_row_is_found_only_if_its_fixed_version_passes(tmp_path):
+    broken, correct = Planted("proconsul", "AppliesByChance"), Planted("proconsul", "")
+    real = Row(1, "Real", "https://example.org", broken, correct, "problem/violation")
+    unfixed = replace(real, number=2, fixed=broken)
+    command.measure([real, unfixed], tmp_path)
+    assert results.load(tmp_path, real).status == "found"
+    assert (results.load(tmp_path, unfixed).status, len(results.load(tmp_path, unfixed).rejected)) == (
+        "missed",
+        3,
+    )
+    assert list(results.format_table(tmp_path, [real, unfixed]))[-1] == "Found: 1 of 2."
