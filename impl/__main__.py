@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def main(argv: Sequence[str] | None = None, agent: AgentFactory | None = None) -> int:
-    """Run the command line; returns the exit code. `agent` makes the agent: a test may use a broken one."""
+    """Run the command line and return the exit code. Tests pass `agent` to create an agent with a bug."""
     arguments = list(sys.argv[1:] if argv is None else argv)
     if agent is not None and arguments[:1] == ["agent"]:
         from splitbrain.impl.commands.agent import run
@@ -23,8 +23,8 @@ def main(argv: Sequence[str] | None = None, agent: AgentFactory | None = None) -
 
 
 def program(arguments: Sequence[str]) -> Program:
-    """What simulators run: see `impl.program`."""
-    from splitbrain.impl.program import program as agent_program  # other commands have no use for an agent
+    """Return the agent program for a simulator to run; see `impl.program`."""
+    from splitbrain.impl.program import program as agent_program  # Only an agent needs it.
 
     return agent_program(arguments)
 

@@ -1,8 +1,9 @@
-"""What an agent is told: Consul's command line and configuration files, as one value.
+"""An agent's configuration, merged from Consul's command-line flags and configuration files.
 
-Sources, later ones winning: the defaults, `-dev`, each `-config-file` and the files of each `-config-dir` (in
-the order given, a directory's in lexical order), the flags, each `-hcl`. Lists (`retry_join`) add up. Keys
-without effect here are told once, so that files written for Consul serve (`impl.settings.keys`).
+Later sources override earlier ones: the defaults, `-dev`, each `-config-file` and the files of each
+`-config-dir` (in the order given; a directory's files in lexical order), the flags, each `-hcl`. Lists such
+as `retry_join` are concatenated. Unsupported keys cause one warning each, so that files written for Consul
+work (`impl.settings.keys`).
 """
 
 from __future__ import annotations
@@ -27,9 +28,11 @@ if TYPE_CHECKING:
 SECOND_NS = 1_000_000_000
 
 REPLICATED_BYTES_MAX = 32 * 1024 * 1024
-"""More than this no client may have replicated at once, whatever it is told: with what goes around it, it has
-to fit into a frame (`impl.server.frames`). One that does not stays in the leader's log, and no follower ever
-takes it, nor anything behind it."""
+"""The hard limit on the size of one write, regardless of the configuration.
+
+With its envelope, an entry must fit into a frame (`impl.server.frames`). A larger one could never be
+replicated, and would block all later entries in the leader's log.
+"""
 
 
 DNS_PORT = 8600
@@ -52,20 +55,21 @@ class BrokenConfig(Exception):
 
 @dataclass(frozen=True, kw_only=True)
 class DnsConfig:
-    """What names the agent answers, and how."""
+    """The settings of the agent's DNS interface."""
 
     addresses: tuple[str, ...] = ("127.0.0.1",)
     port: int | None = None
-    """None: Consul's, unless another program has it. Negative: no DNS."""
+    """None uses Consul's port unless another program has it. A negative port disables DNS."""
     domain: str = "consul"
     alt_domain: str = ""
-    """Another one that names may end in; empty: there is none."""
+    """An additional domain to serve; empty for none."""
     node_ttl: int = 0
-    """How many seconds others may remember an answer about a node."""
+    """The TTL of node lookups, in seconds."""
     service_ttls: dict[str, int] = field(default_factory=dict)
-    """The same of services, by name; `web*` is for all that begin so, and `*` for all."""
+    """The TTL of service lookups in seconds, by service name. `web*` matches a prefix, and `*` all
+    services."""
     only_passing: bool = False
-    """Leave out the instances with a warning, too."""
+    """Whether to omit instances with a warning status, in addition to critical ones."""
 
     def service_ttl(self, service: str) -> int:
         if service in self.service_ttls:
@@ -78,24 +82,24 @@ class DnsConfig:
 
 @dataclass(frozen=True, kw_only=True)
 class HttpConfig:
-    """Where the API is, and what it does besides."""
+    """The settings of the agent's HTTP API."""
 
     addresses: tuple[str, ...] = ("127.0.0.1",)
-    """IPs, and `unix:///path`."""
+    """The IP addresses and `unix:///path` sockets to listen on."""
     port: int = 8500
-    """Negative: no API, but on unix sockets."""
+    """The TCP port. If it is negative, the API is served only on unix sockets."""
     https_addresses: tuple[str, ...] = ("127.0.0.1",)
     socket_owner: tuple[int, int] = (-1, -1)
-    """User and group of unix sockets; -1: the agent's own."""
+    """The user and group ids of unix sockets; -1 keeps the agent's own."""
     socket_mode: int | None = None
     headers: dict[str, str] = field(default_factory=dict)
-    """Of every answer."""
+    """The headers to add to every response."""
     blocked: tuple[str, ...] = ()
-    """Beginnings of paths that are answered with 403."""
+    """The path prefixes that get a 403 response."""
     writers: tuple[str, ...] = ()
-    """Networks that may write; empty: all may."""
+    """The networks from which writes are allowed; empty allows all."""
     default_wait_ns: int = 300 * SECOND_NS
-    """How long a blocking query waits that does not say."""
+    """The wait time of a blocking query that does not specify one."""
     wait_ns_max: int = 600 * SECOND_NS
 
 
@@ -121,29 +125,30 @@ SYSLOG_FACILITIES = (
 
 @dataclass(frozen=True, kw_only=True)
 class LogConfig:
-    """Where the log goes, besides standard error."""
+    """The log's format, and its destinations in addition to standard error."""
 
     as_json: bool = False
     file: str = ""
     rotate_bytes: int = 0
-    """0: no file is too large."""
+    """The size at which the log file is rotated; 0 means no limit."""
     rotate_ns: int = 24 * 3600 * SECOND_NS
     files_max: int = 0
-    """Old files that stay; 0: all; -1: none."""
+    """The number of rotated files to keep; 0 keeps all, and -1 none."""
     syslog: str = ""
-    """A facility; empty: no syslog."""
+    """The syslog facility; empty disables syslog."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class AgentConfig:
-    """Everything that one agent is told. Field names follow Consul's configuration keys."""
+    """The complete configuration of one agent. Field names follow Consul's configuration keys."""
 
     node_name: str
     node_id: str
-    """A UUID. Found in or written to `data_dir/node-id` if not given. Empty until then."""
+    """The node's UUID. If not configured, it is empty until it is read from or written to
+    `data_dir/node-id`."""
     datacenter: str = "dc1"
     primary_datacenter: str = ""
-    """Which one has the tokens; empty: this one."""
+    """The datacenter that stores the ACL tokens; empty means this one."""
     acl: AclConfig = field(default_factory=AclConfig)
     server: bool = False
     bootstrap_expect: int = 0
@@ -151,106 +156,108 @@ class AgentConfig:
     bind_addr: str = "127.0.0.1"
     advertise_addr: str = "127.0.0.1"
     serf_lan_addr: str = ""
-    """For gossip; empty: `bind_addr`."""
+    """The bind address for LAN gossip; empty means `bind_addr`."""
     serf_wan_addr: str = ""
     http: HttpConfig = field(default_factory=HttpConfig)
     dns: DnsConfig = field(default_factory=DnsConfig)
     server_port: int = 8300
     serf_lan_port: int = 8301
     serf_wan_port: int | None = 8302
-    """None: a server without other datacenters."""
+    """The port for WAN gossip; None disables federation with other datacenters."""
     advertise_addr_wan: str = ""
-    """For the servers of other datacenters; empty: `advertise_addr`."""
+    """The address advertised to the servers of other datacenters; empty means `advertise_addr`."""
     data_dir: Path | None = None
-    """None with -dev: a temporary directory that goes with the agent."""
+    """The data directory. With -dev it is None, and a temporary directory is used."""
     start_join: tuple[str, ...] = ()
-    """"host" or "host:port": tried once, at the start."""
+    """The "host" or "host:port" addresses to join once, at startup."""
     retry_join: tuple[str, ...] = ()
-    """The same, tried until one answers."""
+    """The addresses to join, retried until one succeeds."""
     retry_interval_ns: int = 30 * SECOND_NS
     retry_max: int = 0
-    """The agent ends if none has answered after so many tries; 0: it never gives up."""
+    """The number of failed join attempts after which the agent exits; 0 means no limit."""
     start_join_wan: tuple[str, ...] = ()
-    """Servers of other datacenters, likewise."""
+    """The servers of other datacenters to join once, at startup."""
     retry_join_wan: tuple[str, ...] = ()
     retry_interval_wan_ns: int = 30 * SECOND_NS
     retry_max_wan: int = 0
     raft_multiplier: int = 1
-    """Consul's default is 5; 1 is what it recommends for production."""
+    """The factor for Raft's timeouts. Consul's default is 5, and it recommends 1 for production."""
     raft_snapshot_threshold: int = 16384
     raft_snapshot_interval_ns: int = 30 * SECOND_NS
     raft_trailing_logs: int = 10240
     raft_append_entries_max: int = RaftConfig().append_entries_max
-    """Entries per AppendEntries: MaxAppendEntries of hashicorp/raft, which Consul does not let one set."""
+    """Entries per AppendEntries (hashicorp/raft: MaxAppendEntries, which Consul does not expose)."""
     raft_append_in_flight_max: int = RaftConfig().append_in_flight_max
-    """AppendEntries under way to one follower: MaxRPCsInFlight of hashicorp/raft's transport."""
+    """Unacknowledged AppendEntries per follower (hashicorp/raft's transport: MaxRPCsInFlight)."""
     server_stabilization_ns: int = 10 * SECOND_NS
-    """A new server has to be healthy for so long before it votes, if nobody has said otherwise since."""
+    """How long a new server must be healthy before it becomes a voter."""
     cleanup_dead_servers: bool = True
     last_contact_threshold_ns: int = SECOND_NS // 5
     max_trailing_logs: int = 250
     min_quorum: int = 0
-    """Like the four fields above, a setting of autopilot with which a new cluster starts."""
+    """Like the four fields above, an initial autopilot setting, which operators can change at run time."""
     rpc_hold_timeout_ns: int = 7 * SECOND_NS
     node_meta: dict[str, str] = field(default_factory=dict)
     services: tuple[Service, ...] = ()
-    """Those of the configuration files, which need not be registered, and their checks."""
+    """The services defined in configuration files."""
     checks: tuple[Probe, ...] = ()
     definition_tokens: dict[str, str] = field(default_factory=dict, repr=False)
     """The `token` of each of these services and checks, by `records.definition_key`."""
     watches: tuple[Watch, ...] = ()
     enable_script_checks: bool = False
-    """Of those that are registered over HTTP."""
+    """Whether script checks may be registered over HTTP."""
     enable_local_script_checks: bool = False
-    """Of those in configuration files."""
+    """Whether configuration files may define script checks."""
     session_ttl_ns_min: int = 10 * SECOND_NS
     kv_max_value_size: int = 512 * 1024
     txn_max_req_len: int = 512 * 1024
-    """Of a transaction, as it comes over HTTP, in bytes; `kv_max_value_size` if that is more."""
+    """The size limit of a transaction's HTTP body in bytes, raised to `kv_max_value_size` if that is
+    larger."""
     http_max_conns_per_client: int = 200
     rpc_max_conns_per_client: int = 100
-    """From one address; 0: no limit."""
+    """The maximum number of RPC connections from one address; 0 means no limit."""
     rate_limits: RateLimitConfig = field(default_factory=RateLimitConfig)
     https_handshake_timeout_ns: int = 5 * SECOND_NS
     rpc_handshake_timeout_ns: int = 5 * SECOND_NS
     rpc_client_timeout_ns: int = 60 * SECOND_NS
-    """For another agent's answer, in addition to the wait of a blocking query."""
+    """The timeout for another agent's response, in addition to the wait time of a blocking query."""
     gossip_lan: GossipConfig = LAN
     gossip_wan: GossipConfig = WAN
     encrypt: str = field(default="", repr=False)
-    """The key with which gossip begins to be encrypted, in base64; empty: it is not."""
+    """The initial gossip encryption key in base64; empty disables encryption."""
     encrypt_verify_incoming: bool = True
-    """Refuse gossip that is not encrypted, where there are keys."""
+    """Whether an agent with a keyring refuses unencrypted gossip."""
     encrypt_verify_outgoing: bool = True
-    """Encrypt it, where there are keys."""
+    """Whether an agent with a keyring encrypts its outgoing gossip."""
     disable_keyring_file: bool = False
-    """Have keys in memory only."""
+    """Whether to keep the keyring only in memory."""
     tls: TlsConfig = field(default_factory=TlsConfig)
     https_port: int = -1
-    """Negative: no HTTPS."""
+    """The HTTPS port. A negative port disables HTTPS."""
     connect: bool = False
-    """Have a root certificate (`features.mesh`)."""
+    """Whether the cluster has a Connect root certificate (`features.mesh`)."""
     connect_cluster_id: str = ""
-    """The trust domain that it is for; empty: a new one."""
+    """The cluster id in the root certificate's trust domain; empty generates one."""
     disable_coordinates: bool = False
-    """Tell nobody how far this node is from others."""
+    """Whether to stop reporting this node's network coordinate."""
     leave_on_terminate: bool = False
-    """What SIGTERM does: leave the cluster, or just stop. Consul: servers stop, clients leave."""
+    """Whether SIGTERM makes the agent leave the cluster rather than just stop. In Consul only clients
+    leave."""
     leave_on_interrupt: bool = False
-    """The same of SIGINT."""
+    """Whether SIGINT makes the agent leave the cluster rather than just stop."""
     log_level: str = "info"
     log: LogConfig = field(default_factory=LogConfig)
     pid_file: str = ""
     dev: bool = False
 
     def reloaded(self, written: AgentConfig) -> tuple[AgentConfig, list[str]]:
-        """What a running agent goes over to once its files say `written`, and what else they have changed:
-        that waits for the next start."""
+        """Return this configuration with the reloadable settings of `written`, and the changed keys that need
+        a restart."""
         taken = replace(self, **{name: getattr(written, name) for name in RELOADED})
         tokens = replace(written.acl.tokens, initial_management=self.acl.tokens.initial_management)
         taken = replace(taken, acl=replace(self.acl, tokens=tokens))
         waiting = [one.name for one in fields(self) if getattr(taken, one.name) != getattr(written, one.name)]
-        return taken, [name.replace("_ns", "") for name in waiting]  # as Consul's keys are called
+        return taken, [name.replace("_ns", "") for name in waiting]  # Consul's keys have no unit suffix.
 
 
 RELOADED = (
@@ -263,11 +270,11 @@ RELOADED = (
     "rate_limits",
     "watches",
 )
-"""These need no restart, nor do the agent's tokens. (Consul: agent.go, reloadConfigInternal.)"""
+"""The fields that a reload applies, in addition to the agent's tokens (Consul: reloadConfigInternal)."""
 
 
 def parse_address(text: str, default_port: int) -> Address:
-    """ "host" or "host:port"; an IPv6 address may stand alone, or in brackets. Raises ValueError."""
+    """Parse "host" or "host:port". An IPv6 address may be bare or in brackets. Raises ValueError."""
     if "provider=" in text:  # the text may hold credentials
         raise ValueError("cloud auto-join (provider=...) is not supported: list addresses or a DNS name")
     bracketed = re.fullmatch(r"\[([^\]]*)\](?::(.*))?", text)
@@ -293,5 +300,5 @@ def parse_address(text: str, default_port: int) -> Address:
 
 
 def is_ip(host: str) -> bool:
-    """Or a name, which has to be looked up."""
+    """Return whether `host` is an IP address rather than a name that must be resolved."""
     return ":" in host or host.replace(".", "").isdecimal()

@@ -1,14 +1,14 @@
-"""The only ways out of the process: time, disk and network.
+"""The ports: the interfaces through which an agent uses the clock, the disk and the network.
 
 Rules
 -----
 1. Nothing in `impl/` reads a clock, opens a file or makes a socket except through these ports.
-2. The cores (`impl/raft`, `impl/gossip`) do not even see the ports: they take inputs and return effects.
-3. A write is a promise only after `sync` or `replace` has returned.
+2. The cores (`impl/raft`, `impl/gossip`) do not use the ports: they take inputs and return effects.
+3. A write is durable only after `sync` or `replace` has returned.
 
 The shell runs on `impl.real_ports` (uvloop, sockets, files) or on any other implementation of these
-protocols, such as a simulator's. The network port is asyncio's own split into transports and protocols, so
-that a server from the ecosystem (uvicorn) runs on any implementation of it.
+protocols, such as a simulator's. The network port uses asyncio's transports and protocols, so that
+third-party servers such as uvicorn run on any implementation of it.
 """
 
 from __future__ import annotations
@@ -24,24 +24,25 @@ Address = tuple[str, int]
 
 
 class Timer(Protocol):
-    """A pending call."""
+    """A scheduled callback that can be cancelled."""
 
     def cancel(self) -> None: ...
 
 
 class Clock(Protocol):
-    """Time as this node sees it."""
+    """A node's clocks and timers."""
 
     def monotonic_ns(self) -> int:
-        """Never goes back, does not count while the machine sleeps. For timers and leases."""
+        """Return the time of a clock that never goes back. Use it for timers and leases."""
         ...
 
     def wall_ns(self) -> int:
-        """Since the Unix epoch. May jump either way: for logs and people, never for safety."""
+        """Return the time since the Unix epoch. It may jump in either direction, so never rely on it for
+        safety."""
         ...
 
     def call_at(self, when_ns: int, callback: Callable[[], None]) -> Timer:
-        """Call once the monotonic clock has reached `when_ns`."""
+        """Schedule `callback` for when the monotonic clock reaches `when_ns`."""
         ...
 
     async def sleep(self, duration_ns: int) -> None: ...
@@ -50,42 +51,43 @@ class Clock(Protocol):
 class Disk(Protocol):
     """A directory of files owned by one agent.
 
-    A name may have one folder in front of it (`serf/local.keyring`), which is made if need be.
+    A name may include one subdirectory (`serf/local.keyring`), which is created if necessary.
 
     Errors are OSError with the errno of the cause (ENOSPC, EIO, ...) and the file's name.
     """
 
     def names(self) -> list[str]:
-        """The files there are, sorted; but for those in folders."""
+        """Return the sorted names of the files, excluding those in subdirectories."""
         ...
 
     def read(self, name: str) -> bytes:
-        """The whole file; FileNotFoundError if there is none."""
+        """Return a file's content. Raises FileNotFoundError if it does not exist."""
         ...
 
     def append(self, name: str, data: bytes) -> None:
-        """Write at the end, creating the file if need be. Not durable before `sync`."""
+        """Append to a file, creating it if necessary. The data is not durable before `sync`."""
         ...
 
     def truncate(self, name: str, size: int) -> None:
-        """Cut to `size` bytes. Not durable before `sync`."""
+        """Truncate a file to `size` bytes. The change is not durable before `sync`."""
         ...
 
     def remove(self, name: str) -> None:
-        """Unlink. Not durable by itself: after a power cut the file may be back."""
+        """Remove a file. The removal is not durable: the file may reappear after a power cut."""
         ...
 
     async def sync(self, name: str) -> None:
-        """The file's content and its directory entry are on disk when this returns."""
+        """Flush a file's content and its directory entry to disk."""
         ...
 
     async def replace(self, name: str, data: bytes) -> None:
-        """Make `data` the file's content: old or new, never a mixture. Durable when this returns."""
+        """Replace a file's content with `data`, atomically and durably."""
         ...
 
 
 def check_name(name: str) -> None:
-    """Raises ValueError if no file of a `Disk` can be called so: it might be elsewhere, or hidden."""
+    """Raise ValueError if `name` is not valid on a `Disk`, such as a hidden file or a path that escapes
+    it."""
     parts = name.split("/")
     if len(parts) > 2 or not all(part and not part.startswith(".") for part in parts):
         raise ValueError(
@@ -94,16 +96,18 @@ def check_name(name: str) -> None:
 
 
 class Network(Protocol):
-    """Datagrams (lost, duplicated, reordered) and streams (held or reset, never reordered)."""
+    """A node's network. Datagrams may be lost, duplicated or reordered; connections may stall or be reset."""
 
     async def listen(self, factory: Callable[[], asyncio.Protocol], address: Address) -> Listener:
-        """Accept streams at `address`; port 0 picks one. OSError EADDRINUSE if it is taken.
+        """Accept connections at `address`. Port 0 picks a free port. Raises OSError (EADDRINUSE) if it is
+        taken.
 
-        A host that begins with "unix://" is a unix socket's path, which is made; the port is nothing then."""
+        A host that begins with "unix://" is the path of a unix socket to create, and the port is ignored.
+        """
         ...
 
     async def connect(self, factory: Callable[[], asyncio.Protocol], address: Address) -> asyncio.Transport:
-        """Open a stream. OSError if refused or unreachable; may hang for minutes, so bound it."""
+        """Open a connection. Raises OSError if it fails. It may hang for minutes, so use a timeout."""
         ...
 
     async def datagrams(
@@ -124,11 +128,11 @@ class Listener(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Ports:
-    """Everything an agent may touch."""
+    """The clock, disk, network and randomness that an agent runs on."""
 
     clock: Clock
     disk: Disk
     network: Network
     random: random.Random
-    """The only source of randomness. On a real node it is the operating system's: ids, tokens and nonces are
-    made of it, and who has seen many of them must not know the next."""
+    """The only source of randomness. A real node uses the operating system's, because ids, tokens and nonces
+    must be unpredictable."""

@@ -1,16 +1,16 @@
-"""An agent as a program: from a command line to an exit code, on whatever ports it is given.
+"""An agent as a program that turns a command line into an exit code, on any implementation of the ports.
 
-`impl.__main__` runs it on the real ports. A simulator runs the same on its own, by a convention that any
-asyncio program can follow: a module has `program(arguments)`, which reads the command line and returns what
-runs; that may have an attribute `watch`, which makes what is verified of all such processes at every step.
+`impl.__main__` runs it on the real ports. A simulator runs it on simulated ports, by a convention that any
+asyncio program can follow: a module's `program(arguments)` parses the command line and returns the callable
+to run. Its optional `watch` attribute creates the invariant checker for all such processes of a cluster.
 
 Exit codes (sysexits.h, where it has one)
 -----------------------------------------
-0   it was asked to stop, and did
+0   the agent stopped on request
 64  the command line is wrong
 65  a configuration file or a file of the data directory is broken, or has a newer format
-70  a bug, or an invariant of Raft violated: the log has the details
-71  the machine refused something: a port in use, a disk that is full or fails, a directory in use
+70  a bug, or a violated Raft invariant: the log has the details
+71  an operating system error: a port in use, a full or failing disk, a directory in use
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ AgentFactory = Callable[[AgentConfig, Ports], Agent]
 
 
 class Failed(Exception):
-    """The program cannot go on. `code` is its exit code, the text says why and what to do."""
+    """A fatal error with its exit `code`. The message gives the cause and the remedy."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(text)
@@ -61,28 +61,28 @@ class Failed(Exception):
 
 @dataclass
 class Program:
-    """One agent, from its start to its end. `make` makes it: a test may use one with a known bug."""
+    """The lifecycle of one agent. `make` creates the agent; tests pass a factory with a known bug."""
 
     config: AgentConfig
     warnings: list[str]
     make: AgentFactory = Agent
     arguments: Sequence[str] = ()
-    """What names the configuration files."""
+    """The command-line arguments, from which a reload finds the configuration files."""
     agent: Agent | None = None
-    """Once it runs."""
+    """The agent; None before the program runs."""
     set_log_level: Callable[[str], None] = lambda level: None
-    """Of the whole process, which a simulator's agents share."""
+    """Sets the process's log level. The default does nothing, because simulated agents share one process."""
     _watches: Watches = field(init=False, repr=False)
 
     @staticmethod
     def watch() -> Watch:
-        """For simulators: what is promised of all agents of a cluster together."""
+        """Return the invariant checker that a simulator uses for all agents of a cluster."""
         from splitbrain.impl.simulation.watch import Watch
 
         return Watch()
 
     async def __call__(self, ports: Ports) -> int:
-        """Run it; returns 0 once it was asked to stop. Raises Failed."""
+        """Run the agent, and return 0 after it has stopped on request. Raises Failed."""
         try:
             await self._serve(ports)
         except (BrokenConfig, BrokenTls) as error:
@@ -112,7 +112,7 @@ class Program:
         return OK
 
     async def _serve(self, ports: Ports) -> None:
-        """Bring the agent up, wait for its end, take it down."""
+        """Start the agent and its interfaces, run until it stops, and shut everything down."""
         for warning in self.warnings:
             log.warning("%s", warning)
         refuse_newer_files(ports.disk)
@@ -120,7 +120,8 @@ class Program:
         agent.reload = self.reload
         self._watches = Watches(agent, ports)
         try:
-            # The API first: who polls it learns that the agent is there, and a taken port is told at once.
+            # Start the API first, so that polling clients see the agent and a port conflict is reported at
+            # once.
             api = await serve(agent, ports)
             try:
                 names = await dns.serve(agent, ports)
@@ -138,8 +139,10 @@ class Program:
             await agent.stop(leave=False)
 
     async def reload(self) -> Sequence[str]:
-        """Have the agent go over to its files as they are by now, as far as that needs no restart. Returns
-        the keys that do. Raises RequestFailed, and then nothing has changed."""
+        """Reload the configuration files, and return the changed keys that need a restart.
+
+        Raises RequestFailed, with the configuration unchanged.
+        """
         agent = self.agent
         assert agent is not None
         try:
@@ -149,7 +152,7 @@ class Program:
         written = replace(written, node_id=written.node_id.lower() or agent.config.node_id)
         config, waiting = agent.config.reloaded(written)
         try:
-            contexts = Contexts(config.tls)  # of the files as they are by now, whatever their names
+            contexts = Contexts(config.tls)  # Reread the certificates even if their paths are unchanged.
             await agent.local.redefine(config)
         except BrokenTls as error:
             raise RequestFailed(f"the configuration stays as it was: {error}") from error
@@ -170,7 +173,8 @@ class Program:
 
 
 def program(arguments: Sequence[str], make: AgentFactory = Agent) -> Program:
-    """What the arguments behind `proconsul` ask for, which must be an agent. Raises Failed."""
+    """Return the `Program` for the arguments after `proconsul`, which must start with "agent". Raises
+    Failed."""
     if arguments[:1] != ["agent"]:
         raise Failed(USAGE_ERROR, "expected: agent ...")
     try:
@@ -183,7 +187,7 @@ def program(arguments: Sequence[str], make: AgentFactory = Agent) -> Program:
 
 
 def explain(error: OSError) -> str:
-    """An error of the machine, and the flag that has to do with it."""
+    """Return the message for an OS error, with a hint at the relevant flags."""
     text = str(error)
     if error.errno in (errno.EADDRINUSE, errno.EADDRNOTAVAIL):
         ports = "-http-port, -dns-port, -server-port, -serf-lan-port and -serf-wan-port"
@@ -192,7 +196,8 @@ def explain(error: OSError) -> str:
 
 
 def _handle_signals(agent: Agent, api: HttpServer) -> None:
-    """The first one ends the agent in order, the second one at once. SIGHUP has it read its files again."""
+    """Install the signal handlers: SIGHUP reloads, and SIGINT or SIGTERM stops gracefully, or at once if
+    repeated."""
     loop = asyncio.get_running_loop()
     ending: list[asyncio.Task[None]] = []
     reading: set[asyncio.Task[None]] = set()
@@ -201,7 +206,7 @@ def _handle_signals(agent: Agent, api: HttpServer) -> None:
         try:
             async with asyncio.timeout(STOP_SECONDS):
                 await agent.hand_over()
-                await api.close()  # with what it needs from the agent still there
+                await api.close()  # Close the API first, because its requests still need the agent.
                 await agent.stop(leave=leave)
         except TimeoutError:
             log.warning("leaving took too long")

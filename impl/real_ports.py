@@ -2,22 +2,21 @@
 
 Rules
 -----
-1. The event loop never waits for the disk: whatever flushes (`sync`, `replace`) runs in a worker thread.
+1. The event loop never waits for a flush: `sync` and `replace` run in a worker thread.
 2. A directory belongs to one agent: it is locked (flock) for as long as it is open.
-3. An error keeps its errno and names the file or address it is about.
+3. An error keeps its errno and names the affected file or address.
 
 Durability, step by step
 ------------------------
-`append` hands the bytes to the kernel, which survives the death of the process but not a power cut. `sync`
-calls fdatasync, which flushes the data and the length that is needed to read it back; the first `sync` of
-a file flushes the directory too, for otherwise the file itself may vanish. `replace` writes a temporary file,
-flushes it, renames it over the old one, and flushes the directory: rename before flush could leave an empty
-file, rename without the last flush could bring the old file back. (Pillai et al., All File Systems Are Not
-Created Equal, OSDI 2014.)
+`append` writes to the page cache, which survives a process crash but not a power cut. `sync` calls fdatasync,
+which flushes the data and the file's length. The first `sync` of a file also flushes the directory, or the
+file itself could vanish. `replace` writes a temporary file, flushes it, renames it over the old one, and
+flushes the directory. Renaming before the first flush could leave an empty file, and omitting the second
+flush could bring the old file back. (Pillai et al., All File Systems Are Not Created Equal, OSDI 2014.)
 
-A flush that failed must not be tried again: Linux marks the pages clean whether or not they reached the disk,
-so the second flush succeeds having written nothing (Rebello et al., Can Applications Recover from fsync
-Failures?, USENIX ATC 2020). This module reports the error; not to try again is the caller's part.
+A failed flush must not be retried. Linux marks the pages clean whether or not they reached the disk, so a
+second flush succeeds without writing anything (Rebello et al., Can Applications Recover from fsync
+Failures?, USENIX ATC 2020). This module reports the error, and the caller must not retry.
 """
 
 from __future__ import annotations
@@ -43,17 +42,21 @@ LISTEN_BACKLOG = 1024
 """Connections the kernel may hold until they are accepted; it lowers this to net.core.somaxconn."""
 
 DATAGRAM_RECEIVE_BUFFER_BYTES = 2 * 1024 * 1024
-"""Asked for; the kernel lowers it to net.core.rmem_max. (memberlist, net_transport.go, udpRecvBufSize.)"""
+"""The requested UDP receive buffer, which the kernel caps at net.core.rmem_max (memberlist:
+udpRecvBufSize)."""
 
 
 UNACKNOWLEDGED_MS_MAX = 5000
-"""A stream whose peer has acknowledged nothing for so long breaks (TCP_USER_TIMEOUT). Otherwise the kernel
-goes on at ever longer intervals, and a stream that outlives a partition stays silent for as long again."""
+"""How long sent data may stay unacknowledged before the connection fails (TCP_USER_TIMEOUT).
+
+Without it the kernel backs off exponentially, and a connection that survives a partition can stay silent for
+as long as the partition lasted.
+"""
 
 
 IDLE_S_MAX = 15
-"""After so many silent seconds the kernel asks whether the peer is still there (TCP_KEEPIDLE; Go's default).
-Otherwise whoever waits for an answer would wait for ever for a peer that lost power."""
+"""The idle seconds before a TCP keepalive probe (TCP_KEEPIDLE; Go's default). Without keepalives, a caller
+would wait forever for the response of a peer that lost power."""
 
 
 class DirectoryInUse(OSError):
@@ -64,7 +67,7 @@ _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 
 def _now_ns() -> int:
-    """Time also passes while the machine sleeps: others may have another leader when it wakes."""
+    """Return a monotonic time that includes system suspend, during which another leader may be elected."""
     return time.clock_gettime_ns(_CLOCK)
 
 
@@ -85,7 +88,7 @@ class SystemClock:
         over: asyncio.Future[None] = loop.create_future()
 
         def wake() -> None:
-            if not over.done():  # cancelled in the very turn in which the time is over
+            if not over.done():  # The sleep may be cancelled in the same loop iteration.
                 over.set_result(None)
 
         timer = self.call_at(self.monotonic_ns() + duration_ns, wake)
@@ -96,10 +99,10 @@ class SystemClock:
 
 
 class SystemTimer:
-    """A pending call that never comes early.
+    """A timer that never fires early.
 
-    Loops count in coarse ticks from the start of their current turn (libuv: whole milliseconds), so a timer
-    of theirs may fire a little before its time; it is then set again for what is left.
+    Event loops count coarse ticks from the start of their current iteration (libuv: whole milliseconds), so
+    their timers may fire slightly early. This timer is then rearmed for the remaining time.
     """
 
     def __init__(self, when_ns: int, callback: Callable[[], None]) -> None:
@@ -126,12 +129,11 @@ class SystemTimer:
 class SystemDisk:
     """`ports.Disk` over one directory, which is created if it is missing and locked until `close`.
 
-    Names starting with a dot are this class's own: the lock, and temporary files, whose left-overs from
-    a process that died are removed at the start. What is in subdirectories is not listed, and not touched but
-    by its name.
+    Names that start with a dot are reserved for the lock and for temporary files. Leftover temporary files
+    are removed at startup. Files in subdirectories are accessed only by name, and are not listed.
 
-    No two calls about the same file may overlap, but for `append` during `sync` (whether that `sync` covers
-    it is then open). Raises DirectoryInUse if another process holds the directory.
+    Calls on the same file must not overlap, except for an `append` during a `sync`, which may or may not
+    flush it. Raises DirectoryInUse if another process holds the directory.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -146,7 +148,7 @@ class SystemDisk:
             path.unlink()
 
     def close(self) -> None:
-        """Close all files and release the lock. Flushes nothing: what was not synced is not promised."""
+        """Close all files and release the lock. Unsynced data is not flushed."""
         for descriptor in self._descriptors.values():
             os.close(descriptor)
         self._descriptors.clear()
@@ -175,7 +177,7 @@ class SystemDisk:
 
     async def sync(self, name: str) -> None:
         path = self._path(name)
-        # A descriptor of its own, so that it stays valid whatever happens to the file meanwhile.
+        # Duplicate the descriptor, so that it stays valid if the file is closed meanwhile.
         with _naming(path):
             own = os.dup(self._descriptor(name, path))
         await asyncio.to_thread(self._flush, path, own, name not in self._listed)
@@ -183,9 +185,9 @@ class SystemDisk:
 
     async def replace(self, name: str, data: bytes) -> None:
         path = self._path(name)
-        # Not beside the file, if that is in a folder: left-overs are looked for here.
+        # Always in the top directory, which is the only one searched for leftovers.
         temporary = self._directory / f".{path.name}.{next(self._temporary_numbers)}.tmp"
-        self._forget(name)  # it would go on pointing at the old content
+        self._forget(name)  # The cached descriptor would refer to the old file.
         await asyncio.to_thread(self._write_and_rename, temporary, path, data)
         self._listed.add(name)
 
@@ -248,10 +250,7 @@ class SystemDisk:
 
 
 class SystemNetwork:
-    """`ports.Network` on the running loop.
-
-    Streams do not delay small writes (TCP_NODELAY), and do not wait for ever for a peer that is gone.
-    """
+    """`ports.Network` on the running event loop. Connections use TCP_NODELAY, and time out on dead peers."""
 
     async def listen(self, factory: Callable[[], asyncio.Protocol], address: Address) -> SystemListener:
         loop = asyncio.get_running_loop()
@@ -264,7 +263,7 @@ class SystemNetwork:
             server = await loop.create_server(
                 factory, *address, family=_family(address), backlog=LISTEN_BACKLOG
             )
-        _bound_silence(server.sockets[0])  # accepted streams inherit it
+        _bound_silence(server.sockets[0])  # Accepted connections inherit the options.
         return SystemListener(server)
 
     async def connect(self, factory: Callable[[], asyncio.Protocol], address: Address) -> asyncio.Transport:
@@ -291,7 +290,7 @@ class SystemNetwork:
 
 
 class SystemListener:
-    """A listening socket. `close` stops accepting; streams already accepted live on."""
+    """A listening socket. `close` stops accepting, but leaves accepted connections open."""
 
     def __init__(self, server: asyncio.Server, address: Address | None = None) -> None:
         self._server = server
@@ -312,7 +311,7 @@ def _family(address: Address) -> socket.AddressFamily:
 
 
 def _remove_unused_socket(path: str) -> None:
-    """One that a process has left behind on which nobody listens any more."""
+    """Remove a stale unix socket that has no listener. Raises FileExistsError if `path` is not a socket."""
     with contextlib.suppress(FileNotFoundError):
         if not stat.S_ISSOCK(os.stat(path).st_mode):
             raise FileExistsError(errno.EEXIST, "there is a file already that is no socket", path)
@@ -342,13 +341,13 @@ def _bound_silence(stream: socket.socket) -> None:
 
 
 def system_ports(disk: SystemDisk) -> Ports:
-    """The real ports around an open directory."""
+    """Return the real ports for an open data directory."""
     return Ports(clock=SystemClock(), disk=disk, network=SystemNetwork(), random=random.SystemRandom())
 
 
 @contextlib.contextmanager
 def _naming(path: Path) -> Iterator[None]:
-    """Calls on descriptors do not know what file they are about: say it."""
+    """Add `path` to an OSError from the enclosed calls, whose errors on descriptors have no file name."""
     try:
         yield
     except OSError as error:
@@ -362,7 +361,7 @@ def _write_all(descriptor: int, data: bytes) -> None:
 
 
 def _make_directory(directory: Path) -> None:
-    """Create it and its parents, durably: a synced file in a directory that vanishes has vanished too."""
+    """Create a directory and its parents durably, so that synced files cannot vanish with them."""
     if directory.is_dir():
         return
     _make_directory(directory.parent)

@@ -36,7 +36,7 @@ class Service(msgspec.Struct, frozen=True, array_like=True):
     weight_warning: int = 1
     enable_tag_override: bool = False
     kind: str = ""
-    """Of a proxy or a gateway. That, and the rest of it, is kept for those who ask."""
+    """The kind of a proxy or gateway. Like `proxy` and `connect`, it is stored for clients to read back."""
     proxy: dict[str, Any] = {}
     connect: dict[str, Any] = {}
     socket_path: str = ""
@@ -54,7 +54,7 @@ class Check(msgspec.Struct, frozen=True, array_like=True):
     notes: str = ""
     output: str = ""
     service_id: str = ""
-    """Empty: of the node itself."""
+    """The id of the checked service; empty for a check of the node."""
     service_name: str = ""
     service_tags: tuple[str, ...] = ()
     type: str = ""
@@ -73,7 +73,7 @@ class Probe(msgspec.Struct, frozen=True):
     notes: str = ""
     service_id: str = ""
     status: str = CRITICAL
-    """Until it is known."""
+    """The initial status, until the first result."""
     ttl_ns: int = 0
     http: str = ""
     method: str = "GET"
@@ -87,7 +87,7 @@ class Probe(msgspec.Struct, frozen=True):
     failures_before_warning: int = 0
     failures_before_critical: int = 0
     deregister_after_ns: int = 0
-    """The service goes if it is critical for so long; 0: it stays."""
+    """How long the check may be critical before its service is deregistered; 0 means never."""
     tls_skip_verify: bool = False
     tls_server_name: str = ""
     disable_redirects: bool = False
@@ -117,7 +117,7 @@ class Event(msgspec.Struct, frozen=True, omit_defaults=True):
     name: str = msgspec.field(name="n")
     payload: bytes = msgspec.field(name="p", default=b"")
     node: str = msgspec.field(name="nf", default="")
-    """A pattern of the names of nodes for which it is meant, if there is one, like the others."""
+    """A regular expression that selects the target nodes by name. `service` and `tag` filter likewise."""
     service: str = msgspec.field(name="sf", default="")
     tag: str = msgspec.field(name="tf", default="")
     version: int = msgspec.field(name="v", default=0)

@@ -1,7 +1,8 @@
-"""What agents ask of each other, and what clients ask through the HTTP API.
+"""The requests and replies of RPC between agents, which the HTTP API also uses.
 
-A request is a query or a command on the state (`impl.state.requests`), or an inquiry: what one server knows
-of itself. It goes to any agent; `routing` finds the one that answers. Names follow Consul's RPC methods.
+A request is a query or a command on the state (`impl.state.requests`), an inquiry about one server, or an
+order for the leader. Any agent accepts a request, and `routing` forwards it to the server that answers. Names
+follow Consul's RPC methods.
 """
 
 from __future__ import annotations
@@ -30,21 +31,21 @@ WAIT_MAX_NS = 600 * SECOND_NS
 
 
 class Options(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Where and how a request is to be answered (Consul: structs.QueryOptions)."""
+    """The routing, consistency and blocking options of a request (Consul: structs.QueryOptions)."""
 
     datacenter: str = ""
-    """Empty: the one of the agent that is asked."""
+    """The target datacenter; empty means that of the receiving agent."""
     consistency: Consistency = "default"
     min_index: int = 0
-    """Answer a query once the result's index is past this; 0 at once."""
+    """Block a query until the result's index exceeds this one; 0 does not block."""
     wait_ns: int = 0
-    """How long to wait for that, before jitter; 0 is Consul's default of 300 s."""
+    """The longest time to block, before jitter; 0 means Consul's default of 300 s."""
     max_stale_ns: int = 0
-    """With `stale`: ask again without it if the answering server has not heard the leader for longer."""
+    """Repeat a `stale` query without that mode if the server's last leader contact is older than this."""
     crossed: bool = False
-    """It comes from another datacenter, and is answered in this one or refused: it must not go round."""
+    """Whether another datacenter forwarded the request. To prevent loops, it is not forwarded to a third."""
     token: str = ""
-    """Who asks: it has to reach whoever decides, and is not written down anywhere."""
+    """The caller's ACL token. It is forwarded with the request, but never stored or logged."""
 
     def __repr__(self) -> str:
         return f"Options({self.datacenter!r}, {self.consistency!r}, {self.min_index})"
@@ -54,21 +55,21 @@ DEFAULT = Options()
 
 
 def wait_ns(options: Options) -> int:
-    """How long a blocking query waits, before jitter."""
+    """Return how long a blocking query waits, before jitter."""
     return min(max(options.wait_ns, 0) or DEFAULT_WAIT_NS, WAIT_MAX_NS)
 
 
 class Identity(msgspec.Struct, frozen=True):
-    """Who a server is."""
+    """A server's id and the cluster that it belongs to."""
 
     id: str
     datacenter: str
     cluster: str
-    """The id of its cluster; "" if it is of none, or does not know yet."""
+    """The cluster's id; "" if the server has no cluster or does not know the id yet."""
     peers: tuple[str, ...]
-    """Whom it knows as members, itself included; nobody, if it is of none."""
+    """The cluster's members as the server knows them, including itself; empty without a cluster."""
     era: int
-    """How many recoveries its cluster has behind it."""
+    """The number of manual recoveries that the cluster has been through."""
 
 
 class SessionObservers(Protocol):
@@ -111,7 +112,7 @@ class GossipPool(Protocol):
 
 
 class Standing(Protocol):
-    """What a server knows of itself."""
+    """The interface through which inquiries and orders access the server that answers them."""
 
     @property
     def core(self) -> Raft: ...
@@ -122,13 +123,13 @@ class Standing(Protocol):
     def identity(self) -> Identity: ...
 
     def names(self) -> Mapping[str, str]:
-        """Those of the servers that gossip shows, by their ids."""
+        """Return the node names of the servers known from gossip, by server id."""
         ...
 
     def now_ns(self) -> int: ...
 
     def wall_ns(self) -> int:
-        """For people, since the Unix epoch."""
+        """Return the time since the Unix epoch, for display only."""
         ...
 
     @property
@@ -142,25 +143,25 @@ class Standing(Protocol):
 
     @property
     def pools(self) -> Sequence[GossipPool]:
-        """The gossip pools that it is in: of this datacenter, and of all, if it knows others."""
+        """The server's gossip pools: the LAN pool, and the WAN pool if it is federated."""
         ...
 
     @property
     def gossip(self) -> Gossip:
-        """The pool in which it knows the servers: of all datacenters, or of this one if it knows no other."""
+        """The gossip core that lists the servers: the WAN pool's if federated, otherwise the LAN pool's."""
         ...
 
     def datacenters(self) -> Sequence[str]:
-        """The others, the nearest first."""
+        """Return the other datacenters, nearest first."""
         ...
 
     async def request(self, request: Request[Result], options: Options) -> Reply[Result]:
-        """Ask whoever has the answer, in another datacenter too. Raises RequestFailed."""
+        """Route a request to the server that answers it, in any datacenter. Raises RequestFailed."""
         ...
 
 
 class Inquiry(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
-    """Answered by the first server that is asked, whoever leads."""
+    """A request that the first server to receive it answers, whether or not it is the leader."""
 
     @property
     def has_effect(self) -> bool:
@@ -172,10 +173,10 @@ class Inquiry(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type")
 
 
 class Order(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
-    """Answered by the leader itself: it knows, or does, what no log has. It is never asked again."""
+    """A request that the leader carries out directly, without a log entry. It is never resent."""
 
     async def answer(self, server: Standing) -> Result_co:
-        """Raises RequestFailed."""
+        """Carry out the request on the leader, and return its result. Raises RequestFailed."""
         raise NotImplementedError
 
 
@@ -186,44 +187,44 @@ CHANGES = (Command, Order)
 
 
 def has_effect(request: Request[Any]) -> bool:
-    """Whether the request may have changed something although its response is lost."""
+    """Return whether the request may change something, even if its response is lost."""
     return request.has_effect if isinstance(request, Inquiry) else isinstance(request, CHANGES)
 
 
 class Reply(msgspec.Struct, Generic[Result_co], frozen=True):
-    """The result of a request; and of a query, how much it is worth."""
+    """The result of a request, with the index and staleness of a query's result."""
 
     result: Result_co
     index: int = 0
-    """Of the result: never 0, if it is a query's."""
+    """The result's index, which is never 0 for a query."""
     known_leader: bool = True
     last_contact_ms: int = 0
     """How long ago the answering server heard the leader; 0 on the leader."""
     filtered: bool = False
-    """Whether there is more that whoever asks may not see."""
+    """Whether ACLs removed anything from the result."""
 
 
 class Code(StrEnum):
-    """What a failure means to who asked. It decides what is tried again."""
+    """The kind of a request's failure, which decides whether it may be retried."""
 
     NO_LEADER = "no leader"
-    """Nothing has happened, and may yet."""
+    """There is no leader. The request had no effect and may be retried."""
     BUSY = "busy"
-    """The same."""
+    """The server is temporarily unable to serve. The request had no effect and may be retried."""
     RETRY_ELSEWHERE = "retry elsewhere"
     """A rate limit refused the request. Another agent may take it."""
     RETRY_LATER = "retry later"
     """The leader's rate limit refused a write."""
     REFUSED = "refused"
-    """Nothing has happened, nor will it."""
+    """The request had no effect, and a retry would fail too."""
     DENIED = "denied"
-    """Likewise, for whoever asks may not."""
+    """The token lacks a permission. The request had no effect."""
     UNKNOWN = "unknown"
-    """It may have happened."""
+    """The outcome is indeterminate: the request may have taken effect."""
 
 
 class RequestFailed(Exception):
-    """The request was answered with an error: its text, as HTTP's 500 shows it."""
+    """A request's error response. The HTTP API shows its message in the body of a 500 response."""
 
     def __init__(self, text: str, code: Code = Code.REFUSED) -> None:
         super().__init__(text)
@@ -235,13 +236,13 @@ class RequestFailed(Exception):
 
     @property
     def may_be_tried_again(self) -> bool:
-        """Whatever was asked for."""
+        """Whether any kind of request, including a write, may safely be retried after this failure."""
         return self.code in (Code.NO_LEADER, Code.BUSY)
 
 
 @cache
 def _result_type(kind: type[Request[Any]]) -> Any:
-    """What stands in brackets behind the class that `kind` extends."""
+    """Return the result type of a request class: the type argument of its base class."""
     return get_args(kind.__orig_bases__[0])[0]  # type: ignore[union-attr]
 
 
@@ -251,11 +252,11 @@ def _result_decoder(kind: type[Request[Any]]) -> msgspec.msgpack.Decoder[Any]:
 
 
 def decode_result(request: Request[Any], data: bytes | memoryview) -> Any:
-    """The request's result, as it came over the wire. Raises msgspec.MsgspecError."""
+    """Decode the result of `request` from an RPC response. Raises msgspec.MsgspecError."""
     return _result_decoder(type(request)).decode(data)
 
 
 @cache
 def has_lasting_result(kind: type[Request[Any]]) -> bool:
-    """Whether nobody can change its result, so that it may be given to many."""
+    """Return whether this kind of request has an immutable result, which callers can share."""
     return get_origin(_result_type(kind)) is tuple

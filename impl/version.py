@@ -1,4 +1,4 @@
-"""Which Consul this agent is like."""
+"""The Consul version that this agent reports."""
 
 VERSION = "1.15.4"
-"""Of the interface that is followed, as clients ask for it."""
+"""The version of Consul whose API is implemented."""

@@ -1,4 +1,4 @@
-"""Access control, without the cluster: what policies say, and what a token may do by them.
+"""Access control lists: the policy language and authorization, independent of the cluster.
 
-`policy` reads Consul's rules, `authority` decides by them. Tokens are rows (`impl.features.acl`).
+`policy` parses Consul's rules, and `authority` evaluates them. `impl.features.acl` stores the tokens.
 """

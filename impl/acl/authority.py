@@ -1,15 +1,14 @@
-"""What a token may do: all its policies taken together, and the default policy where they say nothing.
+"""Authorization of a token by its merged policies, and by the default policy where no rule matches.
 
 Rules
 -----
-1. Of several rules for the same name, or the same prefix, `deny` wins, then the one that allows the most.
-2. For a name, the rule for the very name decides; else that for its longest prefix; else the default.
-3. A tree of keys may be written if its prefix may, and no rule below the prefix says otherwise.
-4. A default of "allow" does not allow to manage access control, nor to take snapshots, which have the tokens.
-5. Mesh and peering are an operator's affair where no rule of their own says otherwise.
-6. Nodes, services and prepared queries are the same in any case. Who writes a name in another one may do no
-   more than who writes it as the rules do. (Consul: he may, and so takes the place of a service that he is
-   denied.)
+1. Among rules for the same name or the same prefix, `deny` wins, and then the most permissive one.
+2. An exact rule takes precedence over the rule for the longest prefix, and that over the default policy.
+3. A key tree may be written if its prefix is writable, and all rules below the prefix allow writing.
+4. A default policy of "allow" does not permit managing ACLs or taking snapshots, which contain the tokens.
+5. `mesh` and `peering` fall back to the `operator` rule.
+6. Names of nodes, services and prepared queries are case-insensitive, so changing a name's case gains no
+   access. (In Consul it does, which lets a client replace a service that it is denied.)
 
 Source: Consul, acl/policy_authorizer.go, static_authorizer.go, errors.go.
 """
@@ -22,19 +21,19 @@ from collections.abc import Iterable
 from splitbrain.impl.acl.policy import Access, Resource, Rule
 
 ANONYMOUS_ID = "00000000-0000-0000-0000-000000000002"
-"""The accessor id of the token that a request has if it has none."""
+"""The accessor id of the anonymous token, which applies to requests without a token."""
 
 
 CASELESS = frozenset[Resource](("node", "service", "session", "query"))
-"""Those whose names are the same in any case; sessions have those of nodes."""
+"""The resources with case-insensitive names. Session rules use node names."""
 
 
 class Denied(Exception):
-    """The token lacks a permission: the text says which, and names the token by its accessor id only."""
+    """A token lacks a permission. The message names the permission and the accessor id, never the secret."""
 
 
 class _Rules:
-    """All together, as they are looked for."""
+    """Merged rules, indexed for lookup by exact name and by prefix."""
 
     def __init__(self, rules: Iterable[Rule]) -> None:
         self.exact: dict[tuple[Resource, str], Access] = {}
@@ -47,10 +46,10 @@ class _Rules:
             if is_prefix:
                 lengths[resource].add(len(name))
         self._lengths = {resource: sorted(some, reverse=True) for resource, some in lengths.items()}
-        """Of the prefixes, the longest first."""
+        """The lengths of each resource's prefixes, longest first."""
 
     def granted(self, resource: Resource, name: str) -> Access | None:
-        """None: they say nothing about it."""
+        """Return the access that the most specific rule grants for `name`, or None if no rule matches."""
         granted = self.exact.get((resource, name))
         return self.by_prefix(resource, name) if granted is None else granted
 
@@ -64,10 +63,10 @@ class _Rules:
 
 
 class Authority:
-    """What the holder of a token may do."""
+    """The permissions of one token (Consul: Authorizer)."""
 
     def __init__(self, rules: Iterable[Rule], default_allows: bool, accessor: str) -> None:
-        """`accessor` is the id by which the token may be called."""
+        """Merge `rules`. `accessor` is the token's public accessor id."""
         self.accessor = accessor
         self._default_allows = default_allows
         rules = tuple(rules)
@@ -77,7 +76,7 @@ class Authority:
         self._has_capitals = not set(lower) <= set(rules)
 
     def may(self, access: Access, resource: Resource, name: str = "") -> bool:
-        """Whether the token allows that. `name` is for resources that have some."""
+        """Return whether the token has `access` to the resource. `name` applies only to named resources."""
         if resource in CASELESS and (self._has_capitals or name != name.lower()):
             granted = self._caseless.granted(resource, name.lower())
             if granted is not None and granted < access:
@@ -90,7 +89,7 @@ class Authority:
         return self._default_allows and resource != "acl"
 
     def may_write_tree(self, prefix: str) -> bool:
-        """Whether all keys that begin so may be written, whatever they are."""
+        """Return whether the token may write every possible key under `prefix`."""
         granted = self._rules.by_prefix("key", prefix)
         if granted is None:
             granted = Access.WRITE if self._default_allows else Access.DENY
@@ -103,12 +102,12 @@ class Authority:
         return granted is Access.WRITE and all(access is Access.WRITE for access in below)
 
     def require(self, access: Access, resource: Resource, name: str = "") -> None:
-        """Raises Denied unless the token allows that."""
+        """Raise Denied unless the token has `access` to the resource."""
         if not self.may(access, resource, name):
             raise self.denial(access, resource, name)
 
     def denial(self, access: Access, resource: Resource, name: str = "") -> Denied:
-        """In Consul's words."""
+        """Return the Denied error for a missing permission, with Consul's message."""
         anonymous = self.accessor == ANONYMOUS_ID
         who = "anonymous token" if anonymous else f"token with AccessorID '{self.accessor}'"
         where = f' on "{name}"' if name else ""
@@ -120,7 +119,7 @@ class Authority:
 
 
 class Unlimited(Authority):
-    """Without access control everybody may do everything."""
+    """An authority that allows everything, for agents with ACLs disabled."""
 
     def __init__(self) -> None:
         super().__init__((), True, "")

@@ -1,4 +1,4 @@
-"""What an agent is told about access control."""
+"""An agent's ACL settings."""
 
 from __future__ import annotations
 
@@ -8,38 +8,38 @@ from typing import Literal
 SECOND_NS = 1_000_000_000
 
 DownPolicy = Literal["allow", "deny", "extend-cache", "async-cache"]
-"""What counts while nobody can say what a token may do."""
+"""The policy that applies while no server can resolve a token."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Secrets:
-    """The tokens that an agent uses itself, or knows without asking. They are never printed."""
+    """The secret ids of the agent's configured tokens. They are excluded from `repr`."""
 
     initial_management: str = field(default="", repr=False)
-    """The first leader makes a token of it that may do everything."""
+    """The secret from which the first leader creates a token with all permissions."""
     default: str = field(default="", repr=False)
-    """Of requests that have none, and of DNS."""
+    """The token for DNS queries and for requests without a token."""
     agent: str = field(default="", repr=False)
-    """Of what the agent does by itself; without one, `default`."""
+    """The token for the agent's own operations. If it is empty, `default` is used."""
     agent_recovery: str = field(default="", repr=False)
-    """Lets its holder look after this agent while the servers are away."""
+    """A token that can manage this agent while the servers are unreachable."""
     replication: str = field(default="", repr=False)
     config_file_service_registration: str = field(default="", repr=False)
-    """Of the services that the configuration defines; without one, `default`."""
+    """The token for registering the services in configuration files. If it is empty, `default` is used."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class AclConfig:
     enabled: bool = False
     default_allows: bool = True
-    """What no policy says anything about."""
+    """Whether access is allowed if no rule matches."""
     down_policy: DownPolicy = "extend-cache"
     token_ttl_ns: int = 30 * SECOND_NS
-    """How long an agent believes the servers' word about a token."""
+    """How long an agent caches a token that the servers have resolved."""
     enable_key_list_policy: bool = False
-    """Whether to list keys needs the level `list` on the prefix."""
+    """Whether listing keys requires `list` access to the prefix."""
     enable_token_persistence: bool = False
-    """Whether tokens that the agent is given while it runs are still there after a restart."""
+    """Whether agent tokens that are set through the API survive a restart."""
     tokens: Secrets = Secrets()
 
     @property

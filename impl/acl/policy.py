@@ -1,4 +1,4 @@
-"""The policy language: which access to which resources, in HCL or JSON.
+"""A parser for Consul's ACL policy language, in HCL or JSON.
 
     key_prefix "app/" { policy = "read" }
     service "web" { policy = "write" }
@@ -6,13 +6,13 @@
 
 Rules
 -----
-1. A resource with names has two blocks: `key` is for the very name, `key_prefix` for all that begin so.
-2. `list` is for keys alone: it allows to read, and to ask for all below a prefix.
-3. Unknown keys mean nothing. (Consul: the same, so that policies of its Enterprise version can be read.)
-4. Intentions are checked and have no effect: there is no Connect here.
-5. Levels are read in any case. (Consul reads `operator = "Deny"`, and then forgets it.)
+1. A named resource has two kinds of block: `key` matches an exact name, and `key_prefix` a prefix.
+2. `list` applies only to keys. It allows reading, and listing all keys under a prefix.
+3. Unknown keys are ignored, as in Consul, so that policies of Consul Enterprise can be read.
+4. Intentions are validated but have no effect, because Connect is not implemented.
+5. Access levels are case-insensitive. (Consul accepts `operator = "Deny"`, and then ignores it.)
 
-Source: Consul, acl/policy.go, whose texts the errors have.
+Source: Consul, acl/policy.go, from which the error messages are taken.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from splitbrain.impl.formats import hcl
 
 
 class Access(IntEnum):
-    """Each allows what the lower ones do."""
+    """An access level. Each level includes the permissions of the lower ones."""
 
     DENY = 0
     READ = 1
@@ -40,7 +40,7 @@ Resource = NamedResource | PlainResource
 
 
 class _Words(NamedTuple):
-    """How Consul's errors show a rule."""
+    """The Go type and field names with which Consul's error messages print a rule."""
 
     kind: str
     name: str
@@ -58,11 +58,11 @@ _NAMED: Mapping[NamedResource, _Words] = {
 _ENTERPRISE = ("key", "node", "service")
 
 PARSED_MAX = 512
-"""Policies that are remembered as they were read (Consul: ParsedPolicies of its cache)."""
+"""The capacity of the cache of parsed policies (Consul: ParsedPolicies)."""
 
 
 class Rule(NamedTuple):
-    """One thing that a policy says."""
+    """One rule of a policy: the access to a resource, by exact name or by prefix."""
 
     resource: Resource
     name: str
@@ -76,13 +76,13 @@ class PolicyError(ValueError):
 
 @lru_cache(PARSED_MAX)
 def parse(text: str) -> tuple[Rule, ...]:
-    """What the policy says. Raises PolicyError with Consul's text."""
+    """Parse a policy into its rules. Raises PolicyError with Consul's message."""
     try:
         said = {key.lower(): value for key, value in hcl.parse(text).items()}
     except hcl.HclError as error:
         raise _unreadable(str(error)) from None
     named = (rule for resource in _NAMED for rule in _named_rules(resource, said))
-    # In Consul's order, which decides whose error is told.
+    # Use Consul's order, which decides which error is reported first.
     return (*_plain_rules(said, "acl"), *named, *_plain_rules(said, "keyring", "operator", "mesh", "peering"))
 
 
@@ -106,7 +106,7 @@ def _named_rules(resource: NamedResource, said: Mapping[str, Any]) -> Iterator[R
         if not isinstance(blocks, list) or not all(isinstance(block, dict) for block in blocks):
             raise _unreadable(f'{key}: expected a name and an object, as in {key} "x" {{ policy = "read" }}')
         for name, rules in ((name, rules) for block in blocks for name, rules in block.items()):
-            # One without a name is taken for one that is called as what it says.
+            # A block without a label is treated as if its attribute's name were the label.
             for rule in rules if isinstance(rules, list) else [{name: rules}]:
                 if not isinstance(rule, dict):
                     raise _unreadable(f"{key}.{name}: expected an object")

@@ -1,10 +1,10 @@
-"""proconsul with one known bug each: what takes the place of a core, of the state machine or of the shell.
+"""Known bugs that can be planted in proconsul, each by replacing a core, the state machine or the shell.
 
-Each is a small override, so that it is plain what is broken, and that nothing else is. The product imports
-none of them (`tests/test_tidy.py`). The numbers are those of docs/mutants.md, which says what finds them.
+Each bug is a small override, which shows exactly what is broken. The agent itself imports none of them
+(`tests/test_tidy.py`). The numbers refer to docs/mutants.md, which lists the tests that find each bug.
 
     python -m splitbrain.impl.bugs                   lists them
-    python -m splitbrain.impl.bugs NAME agent ...    runs an agent that has this one
+    python -m splitbrain.impl.bugs NAME agent ...    runs an agent with the bug NAME
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from splitbrain.impl.state import StateMachine
 MODULES = (raft, gossip, state, shell, coordination, federation)
 
 _PARTS: dict[type, str] = {Raft: "raft", Gossip: "gossip", StateMachine: "state", Driver: "driver"}
-"""What an agent is made of, by the name that `Agent` has for it."""
+"""Maps each replaceable class to its keyword argument of `Agent`."""
 
 
 @cache
 def known() -> dict[str, Any]:
-    """All bugs by name: the parts of an agent that have them."""
+    """Return the class of each bug, by name."""
     return {
         name: part
         for module in MODULES
@@ -42,13 +42,13 @@ def known() -> dict[str, Any]:
 
 
 def sentence(part: type) -> str:
-    """What is wrong, in a sentence or two: what the part says of itself, without its number."""
+    """Return a bug's description: the first paragraph of its docstring, without the number."""
     words = " ".join((part.__doc__ or "").split("\n\n")[0].split())
     return re.sub(r"^[0-9]+[^.]*\. ", "", words)
 
 
 def agent(name: str) -> AgentFactory:
-    """What makes an agent with that bug."""
+    """Return a factory of agents that have the bug `name`."""
     part = known()[name]
     if issubclass(part, Agent):
         return partial(part)

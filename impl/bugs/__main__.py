@@ -1,4 +1,4 @@
-"""An agent with a known bug as a program, on real ports and simulated ones; without arguments, their list."""
+"""The command that runs an agent with a known bug, or lists the bugs if it has no arguments."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from splitbrain.impl.program import program as agent_program
 
 
 def program(arguments: Sequence[str]) -> Program:
-    """For the simulator (`harness.worlds.sim.programs`)."""
+    """Return the agent with the bug `arguments[0]`, for the simulator (`harness.worlds.sim.programs`)."""
     return agent_program(list(arguments[1:]), bugs.agent(arguments[0]))
 
 
 def run(arguments: Sequence[str]) -> int:
-    """Returns the exit code."""
+    """List the bugs or run an agent with one, and return the exit code."""
     if not arguments:
         for name, part in bugs.known().items():
             sys.stdout.write(f"{name}: {bugs.sentence(part)}\n")

@@ -29,7 +29,7 @@ class KeepsNoLockDelay(StateMachine):
 
 
 class Wall:
-    """A clock that takes the time of day for time that passes."""
+    """A faulty clock that uses the wall clock as its monotonic clock."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock

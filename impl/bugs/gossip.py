@@ -12,14 +12,14 @@ from splitbrain.impl.gossip.serf_messages import LeaveIntent
 from splitbrain.impl.gossip.table import Node
 from splitbrain.impl.gossip.wire import Ack, Alive, Dead, Kind, NodeState, Suspect
 
-# ---- Beliefs
+# ---- Member states
 
 
 class NeverRefutes(Gossip):
     """An accused member never refutes (breaks SWIM section 4.2)."""
 
     def _refute(self, accused_incarnation: int) -> None:
-        """Say nothing."""
+        """Ignore the accusation."""
 
 
 class RefutesFromItsOwnIncarnation(Gossip):

@@ -135,7 +135,7 @@ class SaysNothingWhenElected(Raft):
     writes."""
 
     def _append(self, kind: EntryKind, data: bytes) -> int:
-        # The first ones begin as they should, or no cluster would come into being.
+        # The first leaders append their no-op, or the cluster would never start.
         index = self._log.last_index + 1
         return index if kind is EntryKind.NOOP and index > 5 else super()._append(kind, data)
 

@@ -51,7 +51,7 @@ class AnswersWithoutLease(Driver):
 
 
 class _ByTheWall(Driver):
-    """Raft's time is the time of day."""
+    """A driver that runs Raft on the wall clock."""
 
     def __init__(self, core: Raft, storage: Any, machine: StateMachine, clock: Clock, send: Any) -> None:
         super().__init__(core, storage, machine, Wall(clock), send)
@@ -170,7 +170,7 @@ class ReadsTransactionsAnywhere(Agent):
 
 
 class _Later:
-    """A watch that is registered a moment after it was asked for."""
+    """A watch that is registered 20 ms after it was requested."""
 
     def __init__(self, register: Callable[[], Watch]) -> None:
         self._watch: Watch | None = None
@@ -203,7 +203,7 @@ class WatchesTooLate(StateMachine):
 
 
 class _OtherDisk:
-    """A disk port around another one."""
+    """A disk that forwards every call to another disk. Subclasses break one operation."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
@@ -232,7 +232,7 @@ class _OtherDisk:
 
 class _NeverFlushed(_OtherDisk):
     async def sync(self, name: str) -> None:
-        """It will be on the disk some day."""
+        """Return without flushing the file."""
 
 
 class _RenamedTooEarly(_OtherDisk):
@@ -257,7 +257,7 @@ class _NeverFull(_OtherDisk):
 
 
 class _Believed(_OtherDisk):
-    """Every record of the log has the checksum of what it holds now."""
+    """A disk that recomputes the checksums of log records when reading, which hides corruption."""
 
     def read(self, name: str) -> bytes:
         written = super().read(name)
@@ -303,7 +303,7 @@ class ForgetsFolders(Agent):
     one.)"""
 
     def __init__(self, config: AgentConfig, ports: Ports, **parts: Any) -> None:
-        from splitbrain.impl import real_ports  # there is none in the simulator
+        from splitbrain.impl import real_ports  # The simulator does not use this module.
 
         port: Any = real_ports
         port._flush_directory = lambda directory: None

@@ -25,7 +25,7 @@ _TERM = re.compile(r"(?:([0-9]+)(?:\.([0-9]*))?|\.([0-9]+))(ns|us|µs|μs|ms|s|m
 
 
 def parse_duration(text: str) -> int:
-    """In nanoseconds; what is smaller is cut off. Raises ValueError, whose text says what is expected."""
+    """Parse a Go duration into nanoseconds, truncating fractions of a nanosecond. Raises ValueError."""
     sign = -1 if text.startswith("-") else 1
     unsigned = text[1:] if text[:1] in ("-", "+") else text
     if unsigned == "0":
@@ -47,7 +47,7 @@ def parse_duration(text: str) -> int:
 
 
 def format_duration(ns: int) -> str:
-    """The same the other way round, for what is not negative."""
+    """Format a non-negative number of nanoseconds as a Go duration."""
     if ns < UNIT_NS["s"]:
         unit = next((unit for unit in ("ms", "µs", "ns") if ns >= UNIT_NS[unit]), "s")
         return f"{ns / UNIT_NS[unit]:g}{unit}"

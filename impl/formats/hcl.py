@@ -1,20 +1,20 @@
-"""HCL 1, HashiCorp's configuration language, as Consul reads it: agent's files and the rules of policies.
+"""A parser for HCL 1, HashiCorp's configuration language, as used by Consul's configuration and policies.
 
     server = true                     # {"server": True,
     retry_join = ["10.0.0.1"]         #  "retry_join": ["10.0.0.1"],
     service "web" { port = 80 }       #  "service": Blocks([{"web": Blocks([{"port": 80}])}])}
 
-An object that stands behind a key is one of possibly several, for the key may be written again: that is
-`Blocks`. `plain` is for readers who know which keys may: it makes an object of a single one.
+A key may be repeated, so its objects are always returned as a `Blocks` list. `plain` unwraps single objects,
+for callers that know which keys can repeat.
 
 Rules
 -----
-1. Text that begins with "{" is JSON. It comes out in the same form; a name that is there twice counts twice.
-2. A list that is written again goes on, a plain value is replaced, and one cannot follow upon the other.
-3. In a string, what stands in "${...}" is left as it is, quotes and line ends included.
-4. A heredoc of "<<-" loses the indentation of its end mark, if all of its lines have it.
+1. Text that begins with "{" is JSON. It is returned in the same form, and its repeated keys are merged too.
+2. A repeated key extends a list and replaces a scalar. Mixing the two is an error.
+3. In a string, the text inside "${...}" is kept verbatim, including quotes and newlines.
+4. A "<<-" heredoc loses the indentation of its end marker, if all of its lines have that indentation.
 
-Source: github.com/hashicorp/hcl v1.0.0, whose words the errors have.
+Source: github.com/hashicorp/hcl v1.0.0, from which the error messages are taken.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from collections.abc import Iterator
 from typing import Any, NamedTuple, NoReturn
 
 DEPTH_MAX = 64
-"""Of objects and lists within each other."""
+"""The maximum nesting depth of objects and lists."""
 TOO_DEEP = f"there is something more than {DEPTH_MAX} deep in it"
 
 
 class HclError(ValueError):
-    """The text is wrong: `line` and `column` count from 1."""
+    """A syntax error in HCL or JSON. `line` and `column` count from 1."""
 
     def __init__(self, line: int, column: int, why: str) -> None:
         super().__init__(f"At {line}:{column}: {why}")
@@ -40,18 +40,18 @@ class HclError(ValueError):
 
 
 class Blocks(list[dict[str, Any]]):
-    """The objects behind one key, in their order."""
+    """The objects under one key, in source order."""
 
 
 def parse(text: str) -> dict[str, Any]:
-    """The keys and what they say. Raises HclError."""
+    """Parse HCL or JSON into a dictionary. Raises HclError."""
     if text.lstrip().startswith("{"):
         return _parse_json(text)
     return _Parser(text).document()
 
 
 def plain(value: Any) -> Any:
-    """The same without `Blocks`: a single one is an object, several are a list."""
+    """Return `value` with each `Blocks` replaced by its only object, or by a list if it has several."""
     if isinstance(value, dict):
         return {key: plain(one) for key, one in value.items()}
     if isinstance(value, list):
@@ -72,7 +72,7 @@ def is_too_deep(value: Any) -> bool:
 
 
 def _put(into: dict[str, Any], key: str, value: Any) -> None:
-    """Raises ValueError if there is something that it cannot be joined with."""
+    """Set or merge the value of `key` (rule 2). Raises ValueError if a list and a scalar conflict."""
     old = into.setdefault(key, value)
     if old is value:
         return
@@ -84,12 +84,12 @@ def _put(into: dict[str, Any], key: str, value: Any) -> None:
         into[key] = value
 
 
-# --- Words
+# --- Scanner
 
 
 class _Token(NamedTuple):
     kind: str
-    """As hashicorp/hcl calls it."""
+    """The token type's name in hashicorp/hcl."""
     text: str
     start: int
     value: Any = None
@@ -184,7 +184,7 @@ class _Scanner:
 
     def _string(self, start: int) -> tuple[str, int]:
         text, position = self._text, start + 1
-        parts: list[bytes] = []  # for \x is a byte, and several make a character
+        parts: list[bytes] = []  # Bytes, because several \x escapes can form one character.
         while text[position : position + 1] != '"':
             if text.startswith("${", position):
                 end = self._interpolation(start, position)
@@ -247,7 +247,7 @@ class _Scanner:
         return body, end.end()
 
 
-# --- Sentences
+# --- Parser
 
 
 class _Parser:
@@ -261,7 +261,7 @@ class _Parser:
         return self._items("EOF")
 
     def _advance(self) -> _Token:
-        """Returns the token that is left behind."""
+        """Consume and return the current token."""
         old, self._token = self._token, next(self._tokens)
         return old
 
@@ -269,7 +269,7 @@ class _Parser:
         return self._scanner.error(self._token.start, why)
 
     def _items(self, end: str) -> dict[str, Any]:
-        """Up to the token that ends them."""
+        """Parse assignments and blocks until a token of kind `end`."""
         items: dict[str, Any] = {}
         while self._token.kind != end:
             start = self._token.start
@@ -292,7 +292,7 @@ class _Parser:
         return items
 
     def _keys(self) -> list[str]:
-        """In front of "=" or "{"."""
+        """Parse the key and labels before "=" or "{"."""
         keys: list[str] = []
         while self._token.kind in ("IDENT", "STRING"):
             keys.append(self._advance().value)
@@ -316,7 +316,7 @@ class _Parser:
         raise self._error(f"expected: IDENT | STRING | ASSIGN | LBRACE got: {self._token.kind}")
 
     def _value(self) -> Any:
-        """Behind "=" or in a list."""
+        """Parse the value of an assignment, or an element of a list."""
         match self._token.kind:
             case "NUMBER" | "FLOAT" | "BOOL" | "STRING" | "HEREDOC":
                 return self._advance().value
@@ -336,7 +336,7 @@ class _Parser:
         self._descend()
         values: list[Any] = []
         while self._token.kind != "RBRACK":
-            if self._token.kind == "COMMA":  # the last one may have one behind it
+            if self._token.kind == "COMMA":  # A trailing comma is allowed.
                 self._advance()
                 continue
             values.append(self._object() if self._token.kind == "LBRACE" else self._value())

@@ -1,5 +1,4 @@
-"""Regular expressions that others send. RE2, as in Go: the time that a search takes grows with the length of
-text and pattern, and never faster."""
+"""Matching of untrusted regular expressions. As in Go, RE2 guarantees time linear in the input's length."""
 
 from __future__ import annotations
 
@@ -10,7 +9,7 @@ from typing import Any
 
 @lru_cache(256)
 def _compiled(expression: str) -> Any:
-    """Raises ValueError."""
+    """Compile an RE2 expression. Raises ValueError if it is invalid."""
     import re2  # most agents never need it
 
     options = re2.Options()
@@ -23,13 +22,12 @@ def _compiled(expression: str) -> Any:
 
 
 def pattern(expression: str) -> Callable[[str], bool]:
-    """Whether a text has it anywhere. Raises ValueError."""
+    """Return a predicate that tests whether `expression` matches anywhere in a text. Raises ValueError."""
     compiled = _compiled(expression)
     return lambda text: compiled.search(text) is not None
 
 
 def groups(expression: str, text: str) -> tuple[str, ...]:
-    """What it finds first in the text: the whole, and the part of each group; nothing if it finds nothing.
-    Raises ValueError."""
+    """Return the first match in `text` followed by its groups, or () if there is none. Raises ValueError."""
     found = _compiled(expression).search(text)
     return () if found is None else (found[0], *(part or "" for part in found.groups()))

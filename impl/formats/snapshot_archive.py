@@ -1,8 +1,7 @@
-"""Snapshots as files: a tar of `meta.json`, `state.bin` and `SHA256SUMS`, compressed by gzip, as Consul's
-are.
+"""Snapshot archives in Consul's layout: a gzipped tar of `meta.json`, `state.bin` and `SHA256SUMS`.
 
-`meta.json` has Consul's fields and our name, for `state.bin` is not in Consul's format but in ours
-(`impl.state.machine`): neither can read the other's.
+`state.bin` has proconsul's own format (`impl.state.machine`), so neither program can restore the other's
+snapshots. `meta.json` therefore has a `Format` field in addition to Consul's fields.
 
 Source: Consul, snapshot/archive.go, snapshot/snapshot.go.
 """
@@ -23,41 +22,41 @@ from splitbrain.impl.formats.versions import describe_newer
 
 FORMAT = "proconsul"
 VERSION = 1000
-"""Of Raft's snapshots, as Consul's servers see it. They know 0 and 1, and refuse another one at once: a
-server that took ours to be Consul's would end for not understanding it."""
+"""The Raft snapshot version in `meta.json`. Consul's servers accept only 0 and 1, so they refuse these
+archives instead of crashing on `state.bin`."""
 
 META, STATE, SUMS = "meta.json", "state.bin", "SHA256SUMS"
 
 PIECE_BYTES = 256 * 1024
-"""So much at a time, until others have their turn: some milliseconds."""
+"""The number of bytes processed between yields to the event loop, which takes a few milliseconds."""
 
 STATE_BYTES_MAX = 8 * 1024 * 1024 * 1024
-"""An archive may be small and say that it is endless."""
+"""The limit on an archive's decompressed size, which guards against decompression bombs."""
 
 GZIP = 16 + zlib.MAX_WBITS
 
 
 class BrokenArchive(Exception):
-    """It is no snapshot, or no longer: the text says what is wrong."""
+    """The data is not a snapshot archive, or is damaged. The message says why."""
 
 
 @dataclass(frozen=True, slots=True)
 class Meta:
-    """What a snapshot says of itself."""
+    """The metadata of a snapshot archive."""
 
     index: int
     term: int
     taken_ns: int
-    """Since the Unix epoch."""
+    """When the snapshot was taken, in nanoseconds since the Unix epoch."""
     servers: tuple[tuple[str, str], ...] = ()
-    """Ids and addresses of those that it is of: for people, since they are not restored."""
+    """The (id, address) of each server of the cluster. They are informational, and are not restored."""
 
     @property
     def id(self) -> str:
         return f"{self.term}-{self.index}-{self.taken_ns // 1_000_000}"
 
     def json(self, size: int) -> dict[str, Any]:
-        """As Consul has it."""
+        """Return the content of `meta.json` for a state of `size` bytes."""
         servers = [{"Suffrage": 0, "ID": id_, "Address": address} for id_, address in self.servers]
         return {
             "Version": VERSION,
@@ -73,7 +72,7 @@ class Meta:
 
 
 async def pack(meta: Meta, state: Iterable[bytes]) -> bytes:
-    """The archive. Others have their turn in between."""
+    """Build an archive from the chunks of `state`, yielding to the event loop between them."""
     pieces, size, digest = [], 0, hashlib.sha256()
     for piece in state:
         pieces.append(piece)
@@ -101,8 +100,10 @@ async def pack(meta: Meta, state: Iterable[bytes]) -> bytes:
 
 
 async def unpack(archive: bytes) -> tuple[Mapping[str, Any], bytes]:
-    """`meta.json`, and the state. Others have their turn in between. Raises BrokenArchive unless all of it
-    is as it was written, and of ours."""
+    """Return an archive's metadata and state, yielding to the event loop between chunks.
+
+    Raises BrokenArchive unless the archive is intact and was written by proconsul.
+    """
     files = _files(await _decompressed(archive))
     missing = {META, STATE, SUMS} - files.keys()
     if missing:
@@ -154,12 +155,12 @@ async def _decompressed(archive: bytes) -> bytes:
 
 
 def _files(tar: bytes) -> dict[str, bytes]:
-    """Raises BrokenArchive."""
+    """Return the content of each file in an uncompressed tar. Raises BrokenArchive."""
     files = {}
     try:
         with tarfile.open(fileobj=io.BytesIO(tar), mode="r:") as archive:
             for member in archive:
-                # A link may lead to itself, and a sparse file of no bytes may say that it has a terabyte.
+                # A link may point to itself, and an empty sparse file may claim to hold a terabyte.
                 is_plain = member.isreg() and not member.issparse()
                 content = archive.extractfile(member) if is_plain else None
                 if member.name not in (META, STATE, SUMS) or content is None:
@@ -171,7 +172,7 @@ def _files(tar: bytes) -> dict[str, bytes]:
 
 
 def _sums(text: bytes) -> Iterator[tuple[str, str]]:
-    """Names, and what is expected of them."""
+    """Yield the (file name, digest) pairs of a SHA256SUMS file."""
     for line in text.decode(errors="replace").splitlines():
         digest, _, name = line.partition("  ")
         yield name, digest

@@ -1,4 +1,4 @@
-"""Points in time, in nanoseconds since 1970, as Go's JSON has them (RFC 3339)."""
+"""Conversion between nanoseconds since the Unix epoch and the RFC 3339 timestamps of Go's JSON."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 SECOND_NS = 1_000_000_000
 
 NEVER = "0001-01-01T00:00:00Z"
-"""What Go writes where there is no time."""
+"""Go's zero time, which means that a time is unset."""
 
 _TEXT = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(\.\d{1,9})?(Z|[+-]\d\d:\d\d)")
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -21,7 +21,7 @@ def format_time(time_ns: int) -> str:
 
 
 def parse_time(text: str) -> int:
-    """0 for `NEVER`. Raises ValueError."""
+    """Parse an RFC 3339 timestamp into Unix nanoseconds; `NEVER` becomes 0. Raises ValueError."""
     found = _TEXT.fullmatch(text)
     if found is None:
         raise ValueError(f"{text!r} is not a time as in 2006-01-02T15:04:05Z")

@@ -56,7 +56,7 @@ _RFCS = {
 
 _INTERFACE_FLAGS = {
     "up": interfaces.UP,
-    "down": 0,  # go-sockaddr matches every interface for it
+    "down": 0,  # go-sockaddr matches every interface for "down"
     "broadcast": interfaces.BROADCAST,
     "loopback": interfaces.LOOPBACK,
     "point-to-point": interfaces.POINT_TO_POINT,
@@ -210,7 +210,7 @@ def _is_selected(one: Interface, selector: str, wanted: str) -> bool:
 
 
 def _has_flags(one: Interface, wanted: str) -> bool:
-    """Whether the interface has all of its flags in `wanted`, or the address has any of its own."""
+    """Return whether `one` has all the interface flags in `wanted`, or any of the address flags in it."""
     names = wanted.lower().split("|")
     for name in names:
         _choose(dict.fromkeys([*_INTERFACE_FLAGS, *_ADDRESS_FLAGS]), name)

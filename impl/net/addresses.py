@@ -1,8 +1,8 @@
-"""Addresses of this machine, as a configuration may name them.
+"""Parsing and formatting of the local addresses in a configuration.
 
-    10.0.0.1                                 one
-    127.0.0.1 {{ GetPrivateIP }}             several
-    unix:///run/consul.sock                  a unix socket, where it says so
+    10.0.0.1                                 one address
+    127.0.0.1 {{ GetPrivateIP }}             several addresses
+    unix:///run/consul.sock                  a unix socket, for settings that allow one
 
 `impl.net.address_templates` expands the templates.
 """
@@ -18,13 +18,14 @@ UNIX = "unix://"
 
 
 def own(text: str) -> tuple[str, ...]:
-    """Addresses to listen on, each once. Raises ValueError."""
+    """Expand a list of listen addresses, and return them normalized and without duplicates. Raises
+    ValueError."""
     found = address_templates.expand(text).split()
     return tuple(dict.fromkeys(one if one.startswith(UNIX) else normal(one) for one in found))
 
 
 def normal(text: str) -> str:
-    """An IP address as it is usually written. Raises ValueError."""
+    """Return an IP address in canonical form, without brackets. Raises ValueError."""
     try:
         return str(ipaddress.ip_address(text.removeprefix("[").removesuffix("]")))
     except ValueError:
@@ -32,12 +33,12 @@ def normal(text: str) -> str:
 
 
 def host_port(host: str, port: int) -> str:
-    """As it is written where both are needed."""
+    """Return "host:port", with brackets around an IPv6 address."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def route_out(family: socket.AddressFamily = socket.AF_INET) -> str:
-    """This machine's address on the way out, or "" without one."""
+    """Return this machine's source address on the default route, or "" if there is no such route."""
     outside = "2001:db8::9" if family == socket.AF_INET6 else "203.0.113.1"  # RFC 3849, RFC 5737
     with socket.socket(family, socket.SOCK_DGRAM) as probe:
         try:

@@ -1,4 +1,4 @@
-"""How many connections each client may have to a port: one that opens ever more keeps nobody else out.
+"""A limit on connections per client, so that one client cannot lock the others out of a port.
 
 Source: Consul, `limits.http_max_conns_per_client` and `limits.rpc_max_conns_per_client`.
 """
@@ -9,15 +9,15 @@ from collections import Counter
 
 
 class Guests:
-    """The connections to one port, by their clients' addresses."""
+    """A counter of the open connections to one port, by client address."""
 
     def __init__(self, most: int) -> None:
-        """`most` of one client; 0: as many as it likes."""
+        """Allow up to `most` connections per client; 0 means no limit."""
         self._most = most
         self._connections: Counter[str] = Counter()
 
     def admit(self, address: str) -> bool:
-        """Whether the client may have one more. If so, call `leave` when the connection ends."""
+        """Count a new connection, or return False if it exceeds the limit. Call `leave` when it ends."""
         if self._most and self._connections[address] >= self._most:
             return False
         self._connections[address] += 1

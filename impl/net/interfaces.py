@@ -27,7 +27,7 @@ class Interface(NamedTuple):
 
     name: str
     address: Address
-    """With the length of its prefix."""
+    """The IP address with its prefix length."""
     flags: int
     is_default: bool
     """Whether the default route leaves through the interface."""

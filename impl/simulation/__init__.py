@@ -1,6 +1,6 @@
-"""The cores of many agents in one process and in virtual time, and what they promise together.
+"""Simulation of many agents' cores in one process and in virtual time, with checks of their invariants.
 
-`raft` and `gossip` have clusters of bare cores, faster than the clock by orders of magnitude, and the
-invariants that are watched at every step. `watch` watches whole agents, for a simulator that runs them. The
-agent itself needs nothing of this room.
+`raft` and `gossip` simulate clusters of bare cores, orders of magnitude faster than real time, and check the
+invariants at every step. `watch` checks complete agents that an external simulator runs. A real agent does
+not use this package.
 """

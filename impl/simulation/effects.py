@@ -27,7 +27,7 @@ from splitbrain.impl.state import Command, StateMachine, encode_command
 
 
 class Ledger(Protocol):
-    """The simulator's side (`harness.worlds.sim.ledger`)."""
+    """The simulator's record of requests and their effects (`harness.worlds.sim.ledger`)."""
 
     def note_request(self, change: Hashable) -> None: ...
 
@@ -37,15 +37,15 @@ class Ledger(Protocol):
 
 
 class Effects:
-    """Puts observers on the agents of one cluster. No observer awaits anything of its own."""
+    """Attaches observers to the agents of one cluster. The observers add no suspension points."""
 
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
         self._numbers = count()
-        """Identify effects that happen on a single node."""
+        """A source of ids for effects that happen on a single node."""
 
     def agent(self, make: Callable[..., Agent], node: str) -> Callable[..., Agent]:
-        """Return a factory of the same agent, with observers."""
+        """Wrap the agent factory `make` so that its agents report their requests and effects."""
 
         def make_observed(*arguments: Any) -> Agent:
             agent = make(*arguments, leadership=self._leadership(node))
@@ -57,7 +57,7 @@ class Effects:
         return make_observed
 
     def state(self, state: type[StateMachine], datacenter: str, node: str) -> type[StateMachine]:
-        """Return the same state machine, which reports each entry that changes a key."""
+        """Return a subclass of `state` that reports each log entry that changes a key."""
         ledger = self._ledger
 
         class Observed(state):  # type: ignore[valid-type,misc]

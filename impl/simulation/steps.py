@@ -1,12 +1,12 @@
-"""What servers and members do, step by step, for whoever wants to see a run and not only its verdict.
+"""A step-by-step trace of the Raft and gossip protocols, for visualizing a simulated run.
 
 Rules
 -----
-1. A step is a plain mapping (`harness.store.protocol_trace` has its fields): whoever draws it knows nothing
-   of agents.
-2. A message has `arrived` once the other side has taken it in. One that never does was lost.
-3. What says nothing new is no step: a heartbeat, but for a leader's first, and its answer.
-4. The latest steps are kept.
+1. A step is a plain mapping, so that the viewer does not depend on the agent. `harness.store.protocol_trace`
+   defines its fields.
+2. A message gets an `arrived` time when its receiver handles it. A message without one was lost.
+3. Messages without new information are omitted: heartbeats after a leader's first, and their responses.
+4. Only the latest steps are kept.
 """
 
 from __future__ import annotations
@@ -37,31 +37,31 @@ from splitbrain.impl.simulation.raft.invariants import Watched as WatchedServer
 
 KEPT = 20_000
 UNDER_WAY = 1_000
-"""Of one link: whatever was sent long before has been lost."""
+"""The number of in-flight messages tracked per link. Older ones count as lost."""
 ENTRIES = 12
-"""Of a server's log, the last ones are shown."""
+"""The number of entries shown from the end of a server's log."""
 
 Step = dict[str, Any]
 
 
 class Steps:
-    """All steps of a cluster. `now` tells the simulator's time, in seconds."""
+    """The recorder of a cluster's protocol trace. `now` returns the simulated time in seconds."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
         self._steps: deque[Step] = deque(maxlen=KEPT)
         self._count = 0
         self._nodes: dict[str | Address, str] = {}
-        """By the id, the name and the address that agents know each other by."""
+        """Maps server ids, member names and addresses to node names."""
         self._news: dict[tuple[str, str], tuple[int, int]] = {}
-        """By leader and follower: the term and the commit index that were told last."""
+        """For each (source, target), the term and index of the last AppendEntries or AppendReply."""
         self._under_way: defaultdict[tuple[Any, Any], deque[tuple[Any, Step]]] = defaultdict(
             partial(deque, maxlen=UNDER_WAY)
         )
-        """By who sent it to whom."""
+        """For each (source, target), the messages in flight and their steps."""
 
     def told(self) -> Sequence[Step]:
-        """The steps in the order of time, with the nodes' names."""
+        """Return the steps in time order, with ids and addresses replaced by node names."""
         named = ("to", "vote", "leader", "member")
         told = [
             {key: self._nodes.get(value, value) if key in named else value for key, value in step.items()}
@@ -72,7 +72,7 @@ class Steps:
         return told
 
     def ended(self, node: str) -> None:
-        """The node's agent is gone."""
+        """Record that the node's agent has stopped."""
         self._add(node, ended=True)
 
     def _add(self, node: str, **fields: Any) -> Step:
@@ -84,14 +84,14 @@ class Steps:
     # --- Servers
 
     def server(self, core: type[Raft], node: str) -> type[Raft]:
-        """The same core, already watched, whose steps are noted."""
+        """Return a subclass of the watched Raft `core` that records its steps."""
         return cast(type[Raft], type(core.__name__, (_Server, core), {"_steps": self, "_node": node}))
 
     def runs(self, core: Raft, node: str) -> None:
         self._nodes[core.id] = node
 
     def looks(self, core: Raft, node: str) -> None:
-        """It has changed."""
+        """Record a server's current role, term, vote and log."""
         log = core.log
         first = max(log.base_index, log.last_index - ENTRIES) + 1
         self._add(
@@ -113,7 +113,7 @@ class Steps:
             self._under_way[message.source, message.target].append((message, step))
 
     def _says(self, message: Message) -> tuple[str, str] | None:
-        """What it is about, and in words; None if it says nothing new."""
+        """Return a message's topic and description, or None if it carries no new information."""
         term = message.term
         match message:
             case RequestPreVote():
@@ -168,7 +168,8 @@ class Steps:
     # --- Members
 
     def member(self, core: type[Gossip], node: str, name: str) -> type[Gossip]:
-        """The same core, already watched, whose steps are noted in the pool where it has the name."""
+        """Return a subclass of the watched gossip `core` that records its steps if its member name is
+        `name`."""
         fields = {"_steps": self, "_node": node, "_told_name": name}
         return cast(type[Gossip], type(core.__name__, (_Member, core), fields))
 
@@ -237,16 +238,17 @@ class _Server(WatchedServer):
     def take(self) -> Effects:
         try:
             return super().take()
-        finally:  # also of what breaks a promise
+        finally:  # Also record a state that violates an invariant.
             self._show()
 
     def _sent(self, message: Message) -> None:
         self._show()
-        self._steps.sent(message, self._node)  # first: it may be the message that breaks a promise
+        self._steps.sent(message, self._node)  # Record first: this message may violate an invariant.
         super()._sent(message)
 
     def _show(self) -> None:
-        """What a server is comes before what it says."""
+        """Record the server's state if it has changed. It must precede the resulting messages in the
+        trace."""
         log = self.log
         shown = self.role, self.term, self.vote, self.leader, self.commit_index, log.last_index, log.rewrites
         if shown != self._shown:

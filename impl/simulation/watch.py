@@ -1,8 +1,8 @@
-"""What the agents of all datacenters promise together, watched while they run in one process.
+"""Invariant checks for complete agents of all datacenters that run in one simulator process.
 
-A simulator makes one `Watch` for a cluster (by the convention that `impl.program` names), tells it of every
-agent that starts and stops, and asks it after every step. It sees cores and states, not shells: Raft's
-promises (`raft.invariants`), gossip's (`gossip.invariants`), and that equal logs make equal states.
+A simulator creates one `Watch` per cluster (see `impl.program` for the convention), reports every agent that
+starts or stops, and calls `observe` after every step. The watch checks cores and state machines, not shells:
+`raft.invariants`, `gossip.invariants`, and that equal logs produce equal states.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from splitbrain.impl.storage.format import kinds_of_batches
 from splitbrain.impl.storage.replay import SNAPSHOT_FILE
 
 DIGEST_INTERVAL = 16
-"""A state's digest costs as much as a snapshot, so it is taken after every so many entries."""
+"""The number of entries between state comparisons. A digest costs as much as a snapshot."""
 
 
 class Program(Protocol):
@@ -39,19 +39,19 @@ class Program(Protocol):
 
 
 class Violated(Exception):
-    """A promise is broken: which, and in the nodes' names what contradicts what."""
+    """A violated invariant. The message names the invariant and the nodes involved."""
 
 
 class Watch:
-    """Watches them all. Raises Violated."""
+    """The invariant checker for all agents of one simulated cluster. `observe` raises Violated."""
 
     def __init__(self) -> None:
         self._raft: defaultdict[str, RaftInvariants] = defaultdict(RaftInvariants)
-        """By datacenter."""
+        """The Raft checker of each datacenter."""
         self._gossip = GossipInvariants()
         self._programs: dict[str, Program] = {}
         self._nodes: dict[str, str] = {}
-        """By the id that Raft knows a server by."""
+        """Maps Raft server ids to node names."""
         self._steps: Steps | None = None
         self._effects: Effects | None = None
 
@@ -61,11 +61,11 @@ class Watch:
         return sum(raft.committed_index for raft in self._raft.values())
 
     def tell(self, now: Callable[[], float]) -> None:
-        """Note from now on what agents do, for `told`. `now` is the simulator's time, in seconds."""
+        """Start recording a protocol trace for `told`. `now` returns the simulated time in seconds."""
         self._steps = Steps(now)
 
     def told(self) -> Sequence[Mapping[str, Any]]:
-        """What they did (`steps`)."""
+        """Return the recorded protocol trace (see `steps`), which is empty unless `tell` was called."""
         return () if self._steps is None else self._steps.told()
 
     def report_to(self, ledger: Ledger) -> None:
@@ -73,9 +73,9 @@ class Watch:
         self._effects = Effects(ledger)
 
     def started(self, node: str, program: Program) -> None:
-        """An agent is about to run on the node: put observers on its parts.
+        """Attach observers to an agent that is about to start on `node`.
 
-        Who does not find its id on its own disk takes itself for another server, and has promised nothing.
+        A server that has lost its id from its disk counts as a new server, which no earlier vote binds.
         """
         self._watch_cores(node, program)
         if self._effects is not None:
@@ -105,7 +105,7 @@ class Watch:
         self._programs[node] = program
 
     def stopped(self, node: str) -> None:
-        """The node's agent is gone."""
+        """Record that the node's agent has stopped."""
         if self._steps is not None:
             self._steps.ended(node)
         program = self._programs.pop(node, None)
@@ -115,7 +115,7 @@ class Watch:
             self._raft[program.config.datacenter].stopped(server)
 
     def observe(self, node: str) -> None:
-        """The node's agent has done something."""
+        """Raise Violated if any invariant has been violated. Call this after each step of an agent."""
         violations = [self._gossip.violation, *(raft.violation for raft in self._raft.values())]
         violation = next((one for one in violations if one is not None), None)
         if violation is not None:
@@ -128,9 +128,9 @@ class Watch:
             raise Violated(text) from violation
 
     def records(self, node: str, file: str, data: bytes) -> frozenset[str]:
-        """What an agent writes: "snapshot", "node-id", or "log" and what is in it: "vote", "entries", ...
+        """Return the kinds of records in a write: "snapshot", "node-id", or "log" with "vote", "entries", ...
 
-        A "vote" is one for another server: a candidate's own goes with its new "term".
+        A "vote" is for another server; a candidate's own vote is part of its new "term".
         """
         if file in (SNAPSHOT_FILE, NODE_ID_FILE, bootstrap.FILE, recovery.KEPT):
             return frozenset({file})
@@ -139,12 +139,12 @@ class Watch:
         return kinds_of_batches(data, "" if agent is None else agent.config.node_id) | {"log"}
 
     def _digested(self, datacenter: str, node: str, machine: StateMachine) -> None:
-        """A state machine has come to an entry whose state is compared."""
+        """Check a state machine's digest against those of other servers at the same index."""
         self._raft[datacenter].state(node, machine.last_applied, machine.digest())
 
 
 def _watched(state: type[StateMachine]) -> Any:
-    """The same state machine, which reports its state now and then."""
+    """Return a subclass of `state` that reports itself every `DIGEST_INTERVAL` entries."""
 
     class Watched(state):  # type: ignore[valid-type,misc]
         def __init__(self, report: Any, datacenter: str, node: str, *content: Any) -> None:

@@ -1,14 +1,14 @@
-"""The replicated state machine: what the servers agree on.
+"""The replicated state machine.
 
 Rules
 -----
-1. Deterministic: the same commands at the same indexes make the same state, byte for byte (`digest`). No
-   clock, no randomness, no iteration over sets, nothing that a restart would change.
-2. A command is decoded and checked as a whole before it changes anything.
-3. Queries are for the process at hand; they neither change anything nor block. Watches say when to ask again.
+1. It is deterministic: the same commands at the same indexes produce the same state, byte for byte
+   (`digest`). It uses no clock, no randomness, no iteration over sets, and nothing that a restart changes.
+2. A command is fully decoded and validated before it changes anything.
+3. Queries are local, change nothing and never block. Watches signal when to repeat a query.
 
-`store` has the tables, `watches` who waits for what, `requests` what queries and commands are, and `machine`
-puts them behind one door. What is in the tables, and what can be done with it, is said in `impl.features`.
+`store` has the tables, `watches` the change notifications, `requests` the base classes of queries and
+commands, and `machine` combines them. `impl.features` defines the actual tables, queries and commands.
 """
 
 from splitbrain.impl.state.errors import GarbledCommand, GarbledSnapshot, IndexOutOfOrder, StateError

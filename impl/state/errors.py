@@ -1,4 +1,4 @@
-"""What can be wrong with what is given to the state machine. None of these leaves it changed."""
+"""The exceptions for invalid input to the state machine. The state is unchanged after each of them."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ from splitbrain.impl.formats.versions import USE_NEWER
 
 
 class StateError(Exception):
-    """The state machine cannot do what it was told."""
+    """Base of all errors of the state machine."""
 
 
 class GarbledCommand(StateError):
-    """A committed command cannot be understood: every replica must stop before it, or they part ways.
+    """A committed command cannot be decoded. Each replica must stop before it, or their states diverge.
 
     Checksums protect the log, so the likely cause is a command of a newer release.
     """
@@ -23,7 +23,7 @@ class GarbledCommand(StateError):
 
 
 class GarbledSnapshot(StateError):
-    """A snapshot cannot be understood; the state is what it was before."""
+    """A snapshot cannot be decoded. The state is unchanged."""
 
 
 class IndexOutOfOrder(StateError):

@@ -1,16 +1,16 @@
-"""The state machine: commands in, one at a time and in the order of the log; the same state on every server.
+"""The state machine, which applies commands one at a time in log order, and its snapshot format.
 
-It knows no feature: what there is to hold and to do comes with `schemas` and `commands`.
+It is independent of the features, which supply its `schemas` and `commands`.
 
-A snapshot is taken in two steps, so that the agent need not stand still for it: `view` copies references to
-the immutable rows (measured: 6 ms for 100,000 of them), and `View.encode` may then run in a worker thread
-while commands go on being applied. It encodes in pieces, since msgspec keeps the interpreter to itself
-meanwhile (0.03 ms a piece), and takes about as much memory again as the values do.
+A snapshot is taken in two steps, so that it does not block the agent. `view` copies references to the
+immutable rows (measured: 6 ms for 100,000 rows). `View.encode` may then run in a worker thread while further
+commands are applied. It encodes in chunks, because msgspec holds the GIL (0.03 ms per chunk), and needs about
+as much extra memory as the values occupy.
 
-Encoded, a snapshot is a sequence of msgpack messages, each preceded by its length as u32, little-endian:
-first a header, then chunks of rows, table by table. It is the same on every server with the same state. A
-table that never had a row is not in it, so that a server that does not know it yet can read the rest.
-Version 1 differs only in its header, which `_Header1` converts on reading.
+An encoded snapshot is a sequence of msgpack messages, each preceded by its length as a little-endian u32:
+a header, and then chunks of rows, table by table. Equal states have equal snapshots. A table that never had a
+row is omitted, so that a server which does not know that table yet can read the snapshot. Version 1 differs
+only in its header, which `_Header1` converts on reading.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _LENGTH = struct.Struct("<I")
 
 
 class _Content(msgspec.Struct, frozen=True):
-    """What a snapshot has of a table."""
+    """A snapshot header's description of one table: its name, row count and index."""
 
     name: str
     rows: int
@@ -47,7 +47,7 @@ class _Content(msgspec.Struct, frozen=True):
 
 
 class _Header(msgspec.Struct, frozen=True):
-    """The first message of a snapshot. Fields may be added with defaults; else the version must rise."""
+    """The first message of a snapshot. Any change but a new field with a default needs a new version."""
 
     version: int
     last_applied: int
@@ -71,22 +71,22 @@ class _Header1(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """The whole state as of one index. Does not change when the state machine goes on."""
+    """An immutable view of the whole state at one index."""
 
     last_applied: int
     _tables: list[tuple[str, int, list[Any]]]
-    """Name, index and rows."""
+    """The name, index and rows of each table."""
 
     def without(self, schema: Schema[Any]) -> View:
-        """The same but for one table."""
+        """Return a copy of this view without the table of `schema`."""
         return View(self.last_applied, [table for table in self._tables if table[0] != schema.name])
 
     def encode(self) -> bytes:
-        """As bytes for `StateMachine.restore`. May be called from another thread."""
+        """Encode the view as a snapshot for `StateMachine.restore`. May be called from another thread."""
         return b"".join(self.pieces())
 
     def pieces(self) -> Iterator[bytes]:
-        """`encode`, a piece at a time, for a caller that has other things to do in between."""
+        """Yield the encoded snapshot in chunks, so that the caller can do other work in between."""
         contents = tuple(_Content(name, len(rows), index) for name, index, rows in self._tables)
         encoder = msgspec.msgpack.Encoder()
         yield _framed(encoder.encode(_Header(SNAPSHOT_VERSION, self.last_applied, contents)))
@@ -96,7 +96,7 @@ class View:
 
 
 class StateMachine:
-    """Everything the servers agree on. Not for use from several threads, but for `View`."""
+    """The replicated state of one server. It is not thread-safe, but its `View`s are."""
 
     def __init__(self, schemas: Sequence[Schema[Any]], commands: Sequence[type[AnyCommand]]) -> None:
         self.store = Store(schemas)
@@ -105,28 +105,29 @@ class StateMachine:
         self._long = tuple(head_of(kind) for kind in commands if issubclass(kind, LongCommand))
 
     def decode(self, data: bytes) -> AnyCommand:
-        """The command of a log entry. Raises msgspec.MsgspecError."""
+        """Decode the command in a log entry. Raises msgspec.MsgspecError."""
         command: AnyCommand = self._decoder.decode(data)
         return command
 
     def prepare(self, index: int, data: bytes) -> Iterator[None] | None:
-        """What is to be done, a step at a time, before the command is applied; None for nearly all commands.
+        """Return an iterator that prepares a `LongCommand` in short steps, or None for other commands.
 
-        Nothing else is applied meanwhile. Who does not do it has `apply` take longer.
+        No other entry may be applied between these steps and `apply`. Skipping them only makes `apply`
+        slower.
         """
         if not data.startswith(self._long):
             return None
         try:
             command = self.decode(data)
         except msgspec.MsgspecError:
-            return None  # `apply` will say so
+            return None  # `apply` will report the error.
         return command.prepare(self.store, index) if isinstance(command, LongCommand) else None
 
     def apply(self, index: int, data: bytes) -> Any:
-        """Apply the command of the log entry at `index`, then wake those who wait for what it changed.
+        """Apply the command of the log entry at `index`, wake the affected watches, and return its result.
 
-        Raises GarbledCommand or IndexOutOfOrder, and then nothing has changed. Indexes may be skipped: not
-        every entry is a command.
+        Raises GarbledCommand or IndexOutOfOrder, with the state unchanged. Indexes may be skipped, because
+        not every entry is a command.
         """
         self._check_order(index)
         try:
@@ -139,12 +140,12 @@ class StateMachine:
         return result
 
     def advance(self, index: int) -> None:
-        """An entry that is no command (a no-op, a configuration) was applied. Raises IndexOutOfOrder."""
+        """Advance `last_applied` past a no-op or configuration entry. Raises IndexOutOfOrder."""
         self._check_order(index)
         self.last_applied = index
 
     def view(self) -> View:
-        """The state as of now, for a snapshot."""
+        """Return an immutable view of the current state, from which a snapshot can be encoded."""
         tables = [
             (table.schema.name, table.index, table.rows())
             for table in self.store.tables
@@ -153,20 +154,23 @@ class StateMachine:
         return View(self.last_applied, tables)
 
     def snapshot(self) -> bytes:
-        """`view` and `encode` in one, for when there is no hurry."""
+        """Return the encoded snapshot of the current state. This blocks until all rows are encoded."""
         return self.view().encode()
 
     def restore(self, data: bytes) -> None:
-        """Become what the snapshot holds, nothing of before remaining, and wake everyone who waits.
+        """Replace the whole state with a snapshot, and wake all watches.
 
-        Raises GarbledSnapshot, and then nothing has changed.
+        Raises GarbledSnapshot, with the state unchanged.
         """
         for _ in itertools.chain(self.restoring(data), self.store.forget()):
             pass
 
     def restoring(self, data: bytes) -> Iterator[None]:
-        """`restore`, a step at a time, for who has other things to do in between. Nothing changes before the
-        last step; who does not come to it leaves all as it was. What there was before is left to `forget`."""
+        """Restore a snapshot in short steps, so that the caller can do other work in between.
+
+        Only the last step changes the state, so the caller may abandon the iterator. `Store.forget` frees the
+        old rows.
+        """
         last_applied, chunks = read_snapshot([table.schema for table in self.store.tables], data)
         keys = {table.schema.name: table.schema.key for table in self.store.tables}
         indexes: dict[str, int] = {}
@@ -185,10 +189,7 @@ class StateMachine:
         self.store.wake_all()
 
     def digest(self) -> str:
-        """A fingerprint of the whole state, `last_applied` included: equal where the states are equal.
-
-        Costs as much as a snapshot.
-        """
+        """Return a hash of the whole state, including `last_applied`. It costs as much as a snapshot."""
         return hashlib.blake2b(self.snapshot(), digest_size=16).hexdigest()
 
     def _check_order(self, index: int) -> None:
@@ -197,18 +198,20 @@ class StateMachine:
 
 
 class Chunk(NamedTuple):
-    """Some rows of a snapshot."""
+    """A run of decoded rows from one table of a snapshot."""
 
     table: str
     table_index: int
     rows: list[Any]
     bytes: int
-    """As they were written."""
+    """The encoded size of the rows."""
 
 
 def read_snapshot(schemas: Sequence[Schema[Any]], data: bytes) -> tuple[int, Iterator[Chunk]]:
-    """Up to which index it was applied, and what is in it: of each table a chunk without rows, then those
-    with some. A chunk is read when it is asked for. Both may raise GarbledSnapshot."""
+    """Return a snapshot's last applied index and a lazy iterator over its chunks.
+
+    Each table starts with a chunk that has no rows. The call and the iterator may raise GarbledSnapshot.
+    """
     messages = _split(data)
     first = next(messages, None)
     if first is None:

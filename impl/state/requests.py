@@ -1,13 +1,13 @@
-"""What can be asked of the state: queries read it, commands change it.
+"""The base classes of queries, which read the state, and of commands, which change it.
 
-Both are msgpack maps with their name under "type". What a struct is given in brackets is its result's type,
-for mypy and for the wire alike:
+Both are encoded as msgpack maps with their tag under "type". The type parameter is the result's type, which
+mypy and the RPC decoder both use:
 
     class Get(Query[Pair | None], frozen=True, tag="KVS.Get"): ...
 
-A command is decided when it is applied, never when it is proposed: what a compare-and-set compares with is
-the state at its place in the log. A field that is added to an old one needs a default, so that logs and
-snapshots of older versions stay readable.
+A command is evaluated when it is applied, never when it is proposed: a compare-and-set sees the state at its
+position in the log. A new field of an existing command needs a default, so that logs and snapshots of older
+versions stay readable.
 """
 
 from __future__ import annotations
@@ -22,36 +22,37 @@ from splitbrain.impl.state.store import Store
 Result_co = TypeVar("Result_co", covariant=True)
 
 Unsigned = Annotated[int, msgspec.Meta(ge=0)]
-"""Up to 2^64-1, which is where msgpack ends."""
+"""A non-negative integer. msgpack limits it to 2^64-1."""
 
 
 class Query(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
-    """Reads the state, on whichever server may answer."""
+    """A request that reads the state. Its consistency mode decides which servers may answer it."""
 
     def answer(self, store: Store) -> tuple[int, Result_co]:
-        """The result, and its index: who has seen it waits for a higher one."""
+        """Return (index, result). A blocking query waits until the index exceeds the one that its client
+        saw."""
         raise NotImplementedError
 
 
 class Command(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
-    """Changes the state, the same on every server: no clock, no chance, no iteration over a set."""
+    """A request that changes the state. It must not use a clock, randomness or iteration over a set."""
 
     def objection(self) -> str:
-        """Why it is not to get into the log, whatever the state is; or nothing."""
+        """Return why the command is invalid in any state and must not be proposed, or "" if it is valid."""
         return ""
 
     def apply(self, store: Store, index: int) -> Result_co:
-        """At its place in the log."""
+        """Apply the command to `store` as the log entry at `index`, and return its result."""
         raise NotImplementedError
 
 
 class LongCommand(Command[Result_co], frozen=True):
-    """One that would keep a server from everything else for longer than others wait for a heartbeat."""
+    """A command that could block a server for longer than a heartbeat timeout if it ran in one step."""
 
     def prepare(self, store: Store, index: int) -> Iterator[None]:
-        """Have ready what takes long, step by step, and change nothing: `apply` comes next, or another state.
+        """Do the slow part of the command in short steps, without changing the state.
 
-        It may also not have been called.
+        Either `apply` or a snapshot restore follows. `apply` must also work if this method was not called.
         """
         raise NotImplementedError
 
@@ -61,20 +62,20 @@ AnyCommand = Command[Any]
 _encoder = msgspec.msgpack.Encoder()
 
 _MAP = 0x80
-"""Of msgpack, with up to 15 entries."""
+"""The msgpack type byte of a map with up to 15 entries (fixmap)."""
 
 
 def encode_command(command: AnyCommand) -> bytes:
-    """As the data of a log entry."""
+    """Encode a command as the data of a log entry."""
     return _encoder.encode(command)
 
 
 def head_of(kind: type[AnyCommand]) -> bytes:
-    """What an encoded command of this kind begins with."""
+    """Return the prefix that every encoded command of this class has."""
     fields = len(kind.__struct_fields__) + 1
     return bytes([_MAP | fields]) + _encoder.encode("type") + _encoder.encode(kind.__struct_config__.tag)
 
 
 def decoder_of(kinds: Iterable[type]) -> msgspec.msgpack.Decoder[Any]:
-    """Of structs with a name under "type", as which one of these they are. It raises msgspec.MsgspecError."""
+    """Return a decoder for the union of these tagged structs. It raises msgspec.MsgspecError."""
     return msgspec.msgpack.Decoder(Union[tuple(kinds)])  # noqa: UP007 - there is no other way to write it

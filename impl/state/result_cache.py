@@ -1,4 +1,4 @@
-"""Long answers that many ask for: made once, and remembered until they change."""
+"""A cache for large, frequently requested query results."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ Answer = TypeVar("Answer")
 
 
 class Remembered:
-    """The answers that were asked for last."""
+    """A least-recently-used cache of query results, each valid for one version."""
 
     def __init__(self, size: int) -> None:
-        """So many of them."""
+        """Create a cache that holds up to `size` results."""
         self._size = size
         self._known: dict[object, tuple[object, Any]] = {}
-        """By their questions, each with its version; the last one asked for is the last."""
+        """The (version, result) pair of each query, least recently used first."""
 
     def get(self, question: object, version: object, make: Callable[[], Answer]) -> Answer:
-        """What `make` gives, which is asked again only for another version. Nobody may change it."""
+        """Return the result cached for this query and version, or call `make`. Do not modify the result."""
         known = self._known.pop(question, None)
         if known is None or known[0] != version:
             known = version, make()

@@ -1,15 +1,16 @@
-"""Tables of rows: all that the servers agree on, who waits for which of it, and what a transaction undoes.
+"""The tables of the replicated state, with watches and transactions.
 
     PAIRS = Schema("pairs", Pair, attrgetter("key"))
+
     store[PAIRS].put(index, pair)
     pair = store[PAIRS].get("a")
 
 Rules
 -----
-1. Rows never change, they are replaced. A list of references to them is therefore a snapshot.
+1. Rows are immutable and are only replaced. A list of references to them is therefore a snapshot.
 2. Rows sort by their keys' code points, which is also the order of their UTF-8 bytes.
-3. Each change has the index of the log entry that it comes from. A table has that of its newest: `index`.
-4. Whoever waits for a row is woken once all of the command is done, and not at all if it is undone.
+3. Each change has the index of its log entry. A table's `index` is that of its latest change.
+4. A watch is woken after the whole command is applied, and not at all if the command is rolled back.
 """
 
 from __future__ import annotations
@@ -26,22 +27,23 @@ Row = TypeVar("Row")
 Answer = TypeVar("Answer")
 
 REMEMBERED_MAX = 1000
-"""Answers: as many as there are services that clients often look for."""
+"""The capacity of the result cache, which should cover all frequently queried services."""
 
 
 FORGOTTEN_AT_ONCE = 4096
-"""Rows: a millisecond."""
+"""The number of replaced rows to free in one step, which takes about a millisecond."""
 
 
 class Schema(Generic[Row]):
-    """What a table holds. Equal only to itself."""
+    """The definition of a table. Schemas are compared by identity."""
 
     __slots__ = ("key", "name", "row", "watched")
 
     def __init__(self, name: str, row: type[Row], key: Callable[[Row], str], *, watched: bool = True) -> None:
-        """`name` is the table's in snapshots; `key` tells a row's, by which it is found.
+        """Define a table. `name` identifies it in snapshots, and `key` returns a row's key.
 
-        Not `watched`: its rows change only together with others, which whoever reads them reads as well.
+        Pass `watched=False` if its rows only change together with watched rows that every query of it also
+        reads.
         """
         self.name = name
         self.row = row
@@ -50,13 +52,13 @@ class Schema(Generic[Row]):
 
 
 class Table(Generic[Row]):
-    """Rows by their keys. Changed by commands alone."""
+    """A table of rows sorted by key. Only commands may change it."""
 
     def __init__(self, schema: Schema[Row], store: Store) -> None:
         self.schema = schema
         self.watches = Watches(store.touched)
         self.index = 0
-        """Of the newest change or removal; 0 if there never was one."""
+        """The log index of the latest change or removal; 0 if there was none."""
         self._store = store
         self._key_of = schema.key
         self._rows: SortedDict[str, Row] = SortedDict()
@@ -70,11 +72,11 @@ class Table(Generic[Row]):
         return iter(self.rows())
 
     def rows(self) -> list[Row]:
-        """All of them, sorted."""
+        """Return all rows, sorted by key."""
         return list(map(self._rows.__getitem__, self._rows))  # no Python code per row, unlike values()
 
     def unsorted(self) -> Iterator[Row]:
-        """All of them, one at a time, for as long as nothing changes."""
+        """Iterate over all rows in no particular order. The table must not change meanwhile."""
         return iter(dict.values(self._rows))
 
     def get(self, key: str) -> Row | None:
@@ -84,13 +86,13 @@ class Table(Generic[Row]):
         return row
 
     def under(self, prefix: str) -> list[Row]:
-        """Those whose keys begin with `prefix`, sorted."""
+        """Return the rows whose keys begin with `prefix`, sorted by key."""
         if self._store.seen is not None:
             self._note(self.watches.on_prefix, prefix)
         return list(map(self._rows.__getitem__, self._keys_under(prefix)))
 
     def keys(self) -> list[str]:
-        """All of them, sorted: of many rows that is much faster than to look at each."""
+        """Return all keys, sorted. For a large table this is much faster than reading the rows."""
         if self._store.seen is not None:
             self._note(self.watches.on_prefix, "")
         return list(self._rows)
@@ -106,14 +108,14 @@ class Table(Generic[Row]):
     # Changes
 
     def put(self, index: int, row: Row) -> None:
-        """Create or replace."""
+        """Insert or replace a row, as part of the log entry at `index`."""
         key = self._key_of(row)
         self._replace(key, row)
         self.index = index
         self.watches.touch(key)
 
     def remove(self, index: int, key: str) -> None:
-        """KeyError if there is none."""
+        """Remove the row with this key. Raises KeyError if there is none."""
         self._replace(key, None)
         self.index = index
         self.watches.touch(key)
@@ -141,7 +143,7 @@ class Table(Generic[Row]):
             self._rows[key] = row
 
     def exchange(self, rows: dict[str, Row], index: int) -> dict[str, Row]:
-        """Hold these, by their keys, and nothing else. Returns all there was before, and wakes nobody."""
+        """Replace all rows with `rows`, and return the old ones. No watch is woken."""
         before: dict[str, Row] = self._rows
         self._rows = rows if isinstance(rows, SortedDict) else SortedDict(rows)
         self.index = index
@@ -149,28 +151,28 @@ class Table(Generic[Row]):
 
 
 Registration = tuple[Callable[[str, Callable[[], None]], Watch], str]
-"""How to be told of a change of what was read."""
+"""A watch that a query needs: the function that registers it, and the key or prefix to pass."""
 
 
 class Store:
-    """The tables, each by its schema. Not for use from several threads."""
+    """All tables of the state, looked up by schema. It is not thread-safe."""
 
     def __init__(self, schemas: Sequence[Schema[Any]]) -> None:
         self.touched: dict[Watch, None] = {}
-        """Who is to be woken."""
+        """The watches that the next `wake` will wake, as an ordered set."""
         self.undo: list[tuple[Table[Any], str, Any]] | None = None
-        """What stood where something was replaced since `begin`, oldest first; None outside a transaction."""
+        """The undo log since `begin`, as (table, key, old row), oldest first; None outside a transaction."""
         self.seen: list[Registration] | None = None
-        """What is read, while somebody wants to know."""
+        """The reads of the query that `look` is running; None at other times."""
         self.remembered = Remembered(REMEMBERED_MAX)
-        """Answers of queries, whose versions are their indexes: each is that of the newest change of anything
-        that the answer rests on."""
+        """The cache of query results. A result's version is the index of the latest change that it depends
+        on."""
         self.prepared: Any = None
-        """What a LongCommand has ready for its application."""
+        """The intermediate result that `LongCommand.prepare` leaves for `apply`."""
         self.outdated: list[dict[str, Any]] = []
-        """Rows that a command has replaced all at once. To free a million of them takes a while: `forget`."""
+        """The rows of replaced tables. Freeing a million rows is slow, so `forget` does it in steps."""
         self.generation = 0
-        """How often a command has put another state in the place of all this."""
+        """The number of times that a command has replaced the whole state."""
         self._tables: dict[Schema[Any], Table[Any]] = {schema: Table(schema, self) for schema in schemas}
 
     def __getitem__(self, schema: Schema[Row]) -> Table[Row]:
@@ -179,18 +181,18 @@ class Store:
 
     @property
     def tables(self) -> Iterable[Table[Any]]:
-        """All, in the order in which they were listed."""
+        """All tables, in the order of their schemas."""
         return self._tables.values()
 
     # Transactions
 
     def begin(self) -> None:
-        """What changes from now on can be undone by `end`."""
+        """Start a transaction, which `end` commits or rolls back."""
         self.undo = []
         self._indexes_before = [table.index for table in self.tables]
 
     def end(self, keep: bool) -> None:
-        """Keep what has changed since `begin`; or else make all as it was, and wake nobody for it."""
+        """Commit the transaction if `keep` is true. Otherwise roll it back without waking any watch."""
         undo, self.undo = self.undo or [], None
         if keep:
             return
@@ -200,10 +202,10 @@ class Store:
             table.index = index
         self.touched.clear()
 
-    # Who waits
+    # Watches
 
     def look(self, query: Callable[[Store], Answer]) -> tuple[Answer, list[Registration]]:
-        """The query's answer, and all that it rests on: nobody but who changes that changes the answer."""
+        """Run a query, and return its result with the watches that cover everything that it read."""
         seen: list[Registration] = []
         self.seen = seen
         try:
@@ -212,7 +214,7 @@ class Store:
             self.seen = None
 
     def wake(self) -> None:
-        """Wake everyone who waits for something touched since the last call."""
+        """Wake the watches that were touched since the last call."""
         if self.touched:
             touched = list(self.touched)
             self.touched.clear()
@@ -220,21 +222,22 @@ class Store:
                 watch.wake()
 
     def wake_all(self) -> None:
-        """Wake everyone who waits: all may have changed, or whoever answers may be another."""
+        """Wake all watches, because the whole state or the leader may have changed."""
         self._touch_all()
         self.wake()
 
     def forget(self) -> Iterator[None]:
-        """Free what is outdated, a step at a time."""
+        """Free the rows in `outdated` in short steps."""
         while self.outdated:
             rows = self.outdated.pop()
             while rows:
                 for _ in range(min(len(rows), FORGOTTEN_AT_ONCE)):
-                    dict.popitem(rows)  # a SortedDict would keep its order up
+                    dict.popitem(rows)  # Bypass SortedDict, which would maintain its order.
                 yield
 
     def replaced(self) -> None:
-        """A command has loaded every table: whatever somebody knows of the state is of an earlier one."""
+        """Record that a command has replaced every table, which invalidates all cached results and
+        watches."""
         self.generation += 1
         self._touch_all()
 
@@ -245,7 +248,7 @@ class Store:
 
 
 def _behind(prefix: str) -> str | None:
-    """The first text behind all that begin with `prefix`; None if there is none."""
+    """Return the smallest string above all strings that begin with `prefix`, or None if there is none."""
     for end in range(len(prefix), 0, -1):
         if prefix[end - 1] != "\U0010ffff":
             return prefix[: end - 1] + chr(ord(prefix[end - 1]) + 1)

@@ -1,6 +1,6 @@
-"""Who waits for a change of which rows of a table.
+"""Watches: notifications of changes to the keys and key prefixes of a table.
 
-Looking and registering are one step, with no `await` between them: no change is missed.
+To miss no change, read and register without an `await` in between:
 
     while True:
         answer, seen = store.look(query)
@@ -10,9 +10,9 @@ Looking and registering are one step, with no `await` between them: no change is
         await changed.wait()
         for watch in watches: watch.cancel()
 
-A changed key costs its length and the watches it wakes, however many there are: those on keys are found by
-the key, those on prefixes by every prefix that the key has. A long key has too many of those (and each is a
-copy): it is held against what is watched.
+The cost of a change depends on the key's length and on the watches that it wakes, not on the total number of
+watches. Key watches are looked up by the key, and prefix watches by each of the key's prefixes. A long key
+has too many prefixes to copy, so it is compared with each watched prefix instead.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from collections.abc import Callable, Iterable, Sequence
 from operator import itemgetter
 
 LONG_KEY = 1024
-"""The prefixes of a longer key are not tried one by one."""
+"""The key length above which the watched prefixes are scanned instead of looked up."""
 
 
 class Watch:
-    """A registration, until `cancel`. Equal only to itself."""
+    """A registered watch, active until `cancel`. Watches are compared by identity."""
 
     def __init__(self, registry: dict[str, dict[Watch, None]], name: str, wake: Callable[[], None]) -> None:
-        """Use `Watches.on_key` or `Watches.on_prefix`."""
+        """Register the watch. Callers use `Watches.on_key` or `Watches.on_prefix` instead."""
         self._registry = registry
         self._name = name
         self._wake: Callable[[], None] | None = wake
@@ -40,7 +40,7 @@ class Watch:
             self._wake()
 
     def cancel(self) -> None:
-        """Wake no more. Harmless if done twice."""
+        """Unregister the watch. Further calls do nothing."""
         if self._wake is None:
             return
         self._wake = None
@@ -51,35 +51,35 @@ class Watch:
 
 
 class Watches:
-    """The registrations of one table.
+    """The watches on one table.
 
-    `wake` is called once per applied command that touches what is watched, when all of the command is done,
-    and once per restore. It must not raise, apply or restore; it may register and cancel. The order is that
-    of the touched keys, and for one key that of registration.
+    A watch's `wake` callback runs once after each command that touches its key or prefix, and once per
+    restore. It may register and cancel watches, but must not raise, apply or restore. Watches are woken in
+    the order in which their keys were touched, and in registration order for one key.
     """
 
     def __init__(self, touched: dict[Watch, None]) -> None:
-        """`touched` is where those are noted who are to be woken."""
-        # The inner dictionaries serve as sets that have an order, the same in every process.
+        """Create an empty registry that adds the watches to be woken to `touched`."""
+        # The inner dictionaries are ordered sets, so that the order is the same in every process.
         self._on_key: dict[str, dict[Watch, None]] = {}
         self._on_prefix: dict[str, dict[Watch, None]] = {}
         self._touched = touched
 
     def on_key(self, key: str, wake: Callable[[], None]) -> Watch:
-        """Wake when this key is created, changed or removed."""
+        """Register `wake` to be called when this key is created, changed or removed."""
         return Watch(self._on_key, key, wake)
 
     def on_prefix(self, prefix: str, wake: Callable[[], None]) -> Watch:
-        """Wake when a key with this prefix is created, changed or removed."""
+        """Register `wake` to be called when a key with this prefix is created, changed or removed."""
         return Watch(self._on_prefix, prefix, wake)
 
     def __len__(self) -> int:
-        """How many are registered. Takes time in proportion to the keys and prefixes that are watched."""
+        """Return the number of watches. This takes time linear in the watched keys and prefixes."""
         registries = (self._on_key, self._on_prefix)
         return sum(len(waiting) for registry in registries for waiting in registry.values())
 
     def touch(self, key: str) -> None:
-        """Note that a key is created, changed or removed."""
+        """Mark the watches on `key` and on its prefixes to be woken."""
         if self._on_key:
             self._touched.update(self._on_key.get(key, {}))
         if self._on_prefix:
@@ -87,7 +87,8 @@ class Watches:
                 self._touched.update(self._on_prefix.get(prefix, {}))
 
     def touch_sorted(self, keys: Sequence[str]) -> None:
-        """`touch` one after the other. If they are many, what is watched is looked up among them."""
+        """Touch each of the sorted `keys`. If they outnumber the watches, search them for each watch
+        instead."""
         if len(keys) <= len(self._on_key) + len(self._on_prefix):
             for key in keys:
                 self.touch(key)
@@ -106,13 +107,13 @@ class Watches:
             self._touched.update(waiting)
 
     def _prefixes_of(self, key: str) -> Iterable[str]:
-        """Those that may be watched, shortest first."""
+        """Return the prefixes of `key` that may be watched, shortest first."""
         if len(key) > LONG_KEY:
             return sorted(filter(key.startswith, self._on_prefix), key=len)
         return (key[:length] for length in range(len(key) + 1))
 
     def touch_all(self) -> None:
-        """Note that everything may have changed."""
+        """Mark all watches to be woken."""
         for registry in (self._on_key, self._on_prefix):
             for waiting in registry.values():
                 self._touched.update(waiting)

@@ -1,13 +1,13 @@
-"""What a Raft server must find again after a restart: term and vote, the log, the newest snapshot.
+"""Durable storage for a Raft server: its term and vote, its log, and its newest snapshot.
 
 Rules
 -----
-1. Appended is not durable; only what `sync` or `install` has returned for may be relied upon elsewhere.
-2. A failed write or flush is final (DiskFailed). Nothing is tried again, nothing is pretended.
-3. Damage is refused (Corrupt), never skipped. The one exception is the torn tail of a write that was under
-   way when the power went, which nobody was told of; it is cut, and `Storage.cut` says so.
+1. Appended data is durable only after `sync` or `install` has returned.
+2. A failed write or flush is fatal (DiskFailed). It is never retried or ignored.
+3. Damaged data is refused (Corrupt), never skipped. The one exception is the torn tail of a write that a
+   power cut interrupted. That write was never acknowledged, so it is truncated and reported in `Storage.cut`.
 
-`format` has the bytes, `storage` what is done with them.
+`format` defines the file formats, `replay` reads the files, and `storage` writes them.
 """
 
 from splitbrain.impl.storage.errors import Corrupt, DiskFailed, StorageError, UnknownVersion

@@ -1,4 +1,4 @@
-"""What can go wrong with a server's storage. After any of these the agent has to stop."""
+"""The exceptions of a server's storage. The agent must stop after any of them."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ class StorageError(Exception):
 
 
 class Corrupt(StorageError):
-    """What is on disk is not what was written there.
+    """The data on disk differs from what was written.
 
-    Do not repair it by hand: the server may have told others that it holds what is damaged. Remove the server
+    Do not repair it by hand, because the server may have acknowledged the damaged data. Remove the server
     from the cluster, empty its data directory, and let it join as a new one.
     """
 
@@ -18,7 +18,7 @@ class Corrupt(StorageError):
         super().__init__(f"{file}, offset {offset}: {why}")
         self.file = file
         self.offset = offset
-        """In bytes from the file's beginning: where the damaged header, batch or content begins."""
+        """The byte offset of the damaged header, batch or content in the file."""
         self.why = why
 
 
@@ -29,13 +29,13 @@ class UnknownVersion(Corrupt):
 class DiskFailed(StorageError):
     """The operating system could not read, write or flush (ENOSPC, EIO, ...).
 
-    What the store then holds is not known until it has been opened again, so it accepts nothing more. Make
-    room or replace the disk, and start the agent again.
+    The disk's content is unknown until the storage is reopened, so it refuses further calls. Free some space
+    or replace the disk, and restart the agent.
     """
 
     def __init__(self, file: str, errno: int | None, why: str) -> None:
         super().__init__(f"{file}: {why}")
         self.file = file
         self.errno = errno
-        """Of the system call; None if the write was abandoned half-way (its task was cancelled)."""
+        """The errno of the failed system call; None if the write's task was cancelled."""
         self.why = why

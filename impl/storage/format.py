@@ -1,10 +1,9 @@
-"""The bytes of log segments and snapshots. All integers are little-endian; checksums are CRC-32 (zlib).
+"""The file formats of log segments and snapshots. Integers are little-endian; checksums are CRC-32 (zlib).
 
-A segment is a header and batches. A batch is what one write put there, flushed by one `sync`, and is there as
-a whole or not at all:
+A segment is a header followed by batches. A batch is the atomic unit of the log: one write and one `sync`.
 
-    segment header  magic "raft-log", version u32, segment number u64, number of the oldest segment that was
-                    still part of the log when this one was begun u64, number of its first batch u64,
+    segment header  magic "raft-log", version u32, segment number u64, number of the log's oldest segment
+                    when this one was created u64, number of its first batch u64,
                     checksum of the header up to here u32
     batch header    magic "BTCH", payload length u32, segment number u64, batch number u64,
                     payload checksum u32, checksum of the header up to here u32
@@ -15,29 +14,27 @@ a whole or not at all:
                     checksum of description and data u32, checksum of the header up to here u32,
                     description (msgpack of SnapshotDescription), data
 
-Batches are numbered on through all segments. Number and segment are under the checksum, so that bytes of
-another time or place are never taken for a batch that is due here.
+Batch numbers are consecutive across segments. The checksum covers the batch and segment numbers, so stale or
+misplaced data is never mistaken for the expected batch.
 
 Torn tail or damage?
 --------------------
-A batch is written only after the one before it was flushed. So only the last batch of the newest segment can
-have been under way when the power went, and if anything at all follows a bad batch, that batch was durable
-once, and is damaged. For a bad batch at the very end, the question is whether a power cut can have made it
-so. It leaves sectors (of 512 bytes, or multiples of them) unwritten, in any order, and what was never
-written is either beyond the end of the file or reads as zeros. The last batch is therefore torn, and cut,
-if
+A batch is written only after the previous one was flushed. A power cut can therefore only interrupt the last
+batch of the newest segment. If any data follows a bad batch, that batch was once durable and is damaged.
+
+A power cut leaves any subset of the sectors (512 bytes, or a multiple) unwritten. Unwritten data either lies
+beyond the end of the file or reads as zeros. A bad last batch therefore counts as torn, and is truncated, if
 
   - the file ends before the batch does, or
-  - one of the sectors that the batch touches is all zeros as far as the batch goes (that is why a batch
-    begins with a letter and ends with 0xFF: neither end of it looks unwritten);
+  - the batch's part of some sector is all zeros. (A batch begins with a letter and ends with 0xFF, so that
+    neither end of it looks unwritten.)
 
-and anything else, such as flipped bits, is damage.
+Anything else, such as a flipped bit, is damage.
 
-What this cannot tell: whoever removes or shortens the newest segment, or zeroes a sector at its end, takes
-away what may have been flushed, and it will look torn, or as if it had never been. So will a flipped bit in
-the last batch if that batch holds a whole sector of zeros. No log can do better without a second place that
-remembers where the flushed part ends (Alagappan et al., Protocol-Aware Recovery for Consensus-Based Storage,
-FAST 2018, section 3.3.3).
+Limits: if the newest segment is removed or shortened, or a sector at its end is zeroed, the lost data looks
+torn or never written even if it was flushed. So does a flipped bit in a last batch that holds a whole sector
+of zeros. No log can do better without recording the end of its flushed part in a second place (Alagappan et
+al., Protocol-Aware Recovery for Consensus-Based Storage, FAST 2018, section 3.3.3).
 """
 
 from __future__ import annotations
@@ -74,17 +71,17 @@ SNAPSHOT_HEADER_BYTES = _SNAPSHOT_HEADER.size + _CHECKSUM.size
 
 
 class Batch(msgspec.Struct, frozen=True, array_like=True):
-    """What one write adds. Replayed in the order of the fields."""
+    """The content of one log write. Its fields are replayed in order."""
 
     hard_state: HardState | None
     restart: tuple[int, int] | None
-    """(index, term): the log was given up for a snapshot that ends there, and goes on after it."""
+    """The (index, term) of a snapshot that replaced the whole log. The log continues after it."""
     entries: Sequence[Entry]
-    """Each either follows the last one or replaces the log from its index on."""
+    """The new entries. Each either extends the log or replaces it from its index on."""
 
 
 class SnapshotDescription(msgspec.Struct, frozen=True, array_like=True):
-    """A Snapshot but for its data."""
+    """The metadata of a `Snapshot`."""
 
     index: int
     term: int
@@ -93,7 +90,7 @@ class SnapshotDescription(msgspec.Struct, frozen=True, array_like=True):
 
 @dataclass(frozen=True, slots=True)
 class Cut:
-    """The torn tail that was found and cut: nobody had been told that it was durable."""
+    """The location of a torn tail that was truncated. Its data had never been reported as durable."""
 
     file: str
     offset: int
@@ -101,23 +98,23 @@ class Cut:
 
 
 class SegmentHeader(NamedTuple):
-    """What a segment says of itself."""
+    """The header of a log segment."""
 
     number: int
     oldest: int
-    """The log's segments are those from this one on; older files are left-overs."""
+    """The number of the log's oldest segment. Files with lower numbers are leftovers."""
     first_batch: int
 
 
 class Segment(NamedTuple):
-    """What was read of a segment."""
+    """The decoded content of a log segment."""
 
     batches: list[tuple[int, Batch]]
-    """With their offsets."""
+    """The (file offset, batch) pairs."""
     next_batch: int
     """The number that the batch after the last one will have."""
     size: int
-    """Up to the end of the last whole batch, in bytes."""
+    """The offset at which the last complete batch ends."""
     cut: Cut | None
 
 
@@ -126,7 +123,7 @@ def encode_segment_header(header: SegmentHeader) -> bytes:
 
 
 def decode_segment_header(file: str, data: bytes, number: int) -> SegmentHeader:
-    """Read the header. Raises Corrupt: a segment is created as a whole, so its header is never torn."""
+    """Decode a segment's header. Raises Corrupt: segments are created atomically, so it is never torn."""
     _check_header(file, data, SEGMENT_MAGIC, SEGMENT_HEADER_BYTES)
     header = SegmentHeader(*_SEGMENT_HEADER.unpack_from(data)[2:])
     if header.number != number:
@@ -172,7 +169,7 @@ def encode_snapshot(snapshot: Snapshot) -> bytes:
 
 
 def decode_snapshot(file: str, content: bytes) -> Snapshot:
-    """The inverse of `encode_snapshot`. Raises Corrupt: a snapshot is replaced as a whole and never torn."""
+    """Decode a snapshot file. Raises Corrupt: the file is replaced atomically, so it is never torn."""
     _check_header(file, content, SNAPSHOT_MAGIC, SNAPSHOT_HEADER_BYTES)
     _, _, description_length, data_length, checksum = _SNAPSHOT_HEADER.unpack_from(content)
     size = SNAPSHOT_HEADER_BYTES + description_length + data_length
@@ -191,9 +188,9 @@ def decode_snapshot(file: str, content: bytes) -> Snapshot:
 
 
 def kinds_of_batches(data: bytes, server: str) -> frozenset[str]:
-    """What is in whole batches, perhaps behind a segment's header: "term", "vote", "entries", "restart".
+    """Return which of "term", "vote", "entries" and "restart" occur in the encoded batches.
 
-    The `server`'s vote for itself is no "vote": it goes with a new "term".
+    `data` may start with a segment header. A vote of `server` for itself counts as "term", not as "vote".
     """
     kinds: set[str] = set()
     offset = SEGMENT_HEADER_BYTES if data.startswith(SEGMENT_MAGIC) else 0
@@ -218,14 +215,14 @@ def _checksummed(header: bytes) -> bytes:
 
 
 def _matches_checksum(data: bytes, offset: int, size: int) -> bool:
-    """Whether the header of `size` bytes at `offset`, checksum included, is whole."""
+    """Return whether the header at `offset` is intact. `size` includes its trailing checksum."""
     header = memoryview(data)[offset : offset + size - _CHECKSUM.size]
     checksum = data[offset + size - _CHECKSUM.size : offset + size]
     return checksum == _CHECKSUM.pack(zlib.crc32(header))
 
 
 def _check_header(file: str, data: bytes, magic: bytes, size: int) -> None:
-    """Refuse a file that is something else, of a newer version, or whose header is damaged."""
+    """Raise Corrupt if the file has the wrong magic, a newer version or a damaged header."""
     # The version comes first: a newer header may have another size and another checksum.
     if len(data) >= _VERSION.size and data.startswith(magic):
         _, version = _VERSION.unpack_from(data)
@@ -240,7 +237,7 @@ def _check_header(file: str, data: bytes, magic: bytes, size: int) -> None:
 
 
 def _decode_batch_header(file: str, data: bytes, offset: int, segment: int, due: int) -> int | None:
-    """The length of the payload; None if there is no whole header."""
+    """Return the payload length of the batch at `offset`, or None if its header is incomplete or damaged."""
     if not _matches_checksum(data, offset, BATCH_HEADER_BYTES):
         return None
     magic, length, found_segment, found, _ = _BATCH_HEADER.unpack_from(data, offset)
@@ -257,9 +254,9 @@ def _payload_is_good(data: bytes, offset: int, payload: bytes) -> bool:
 
 
 def _is_torn(data: bytes, offset: int, end: int | None, segment: int, due: int) -> bool:
-    """Whether a power cut can have made the bad batch at `offset` what it is; see the module's docstring.
+    """Return whether a power cut can explain the bad batch at `offset`; see the module's docstring.
 
-    `end` is where the batch ends according to its header, None if the header itself is bad.
+    `end` is where the batch ends according to its header, or None if the header itself is bad.
     """
     if end is None:
         if len(data) - offset < BATCH_HEADER_BYTES:

@@ -1,8 +1,8 @@
-"""Reading back what a server stored, and finding out what it means. Changes nothing.
+"""Read-only recovery of a server's state from its log segments and snapshot.
 
-The newest segment's header says which segments make up the log; all of them have to be there. They are read
-in order, and what comes later wins: a hard state over the one before, an entry over those from its index
-on, a restart over the whole log. Then the snapshot is held against the log.
+The newest segment's header lists the segments of the log, and all of them must exist. They are replayed in
+order, and later records win: a hard state replaces the previous one, an entry replaces the entries from its
+index on, and a restart replaces the whole log. Finally the log is reconciled with the snapshot.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ def segment_file(number: int) -> str:
 
 @dataclass(slots=True)
 class SegmentInUse:
-    """What has to be known of a segment to go on with it and to drop it in time."""
+    """The size and last index of a live segment, which decide when it is rotated and removed."""
 
     number: int
     size: int = 0
     last_index: int = 0
-    """The highest index of any entry in it; 0 if there is none."""
+    """The highest index of any entry in the segment; 0 if there is none."""
 
     def add(self, size: int, entries: Sequence[Entry]) -> None:
         self.size += size
@@ -46,7 +46,7 @@ class SegmentInUse:
 
 
 class LogTerms:
-    """The term of every entry of a log, as runs of equal terms: small however long the log is."""
+    """The term of every log entry, run-length encoded to stay small."""
 
     def __init__(self) -> None:
         self.last_index = 0
@@ -54,12 +54,12 @@ class LogTerms:
         self._terms: list[int] = []
 
     def at(self, index: int) -> int | None:
-        """The term of the entry at `index`, if that is known."""
+        """Return the term of the entry at `index`, or None if it is unknown."""
         run = bisect.bisect_right(self._first_indexes, index) - 1
         return self._terms[run] if run >= 0 and index <= self.last_index else None
 
     def append(self, index: int, term: int) -> None:
-        """The log now ends at `index`, with `term`."""
+        """Record a last entry with `index` and `term`, dropping any entries from that index on."""
         while self._first_indexes and self._first_indexes[-1] >= index:
             self._first_indexes.pop()
             self._terms.pop()
@@ -69,7 +69,7 @@ class LogTerms:
         self.last_index = index
 
     def restart(self, index: int, term: int) -> None:
-        """Nothing is known before `index`."""
+        """Drop all terms, and start again with `term` at `index`."""
         self._first_indexes.clear()
         self._terms.clear()
         self.append(index, term)
@@ -77,19 +77,19 @@ class LogTerms:
 
 @dataclass(slots=True)
 class Found:
-    """What there is, and what `Storage.open` has to do about it."""
+    """The result of `replay`: the restored state, and the repairs that `Storage.open` must make."""
 
     restored: Restored
     terms: LogTerms
     segments: list[SegmentInUse]
-    """Oldest first; empty if nothing was ever stored here."""
+    """The live segments, oldest first; empty for a new data directory."""
     next_batch: int
     newest: bytes
-    """The newest segment without a torn tail."""
+    """The content of the newest segment, without its torn tail."""
     restart: tuple[int, int] | None
-    """(index, term) of the snapshot for which the log is to be given up."""
+    """The snapshot's (index, term) if the log conflicts with it and must be discarded."""
     leftovers: list[int]
-    """Segments to be removed."""
+    """The numbers of the segments to remove."""
     cut: Cut | None
 
 
@@ -117,14 +117,14 @@ class _Log:
 
     @property
     def base(self) -> int | None:
-        """The index before the first entry; None if nothing is said of it."""
+        """The index before the first entry; None if the log has no entry and no restart record."""
         if self.entries:
             return self.entries[0].index - 1
         return self.restart[0] if self.restart else None
 
 
 def replay(disk: Disk, trailing_entries: int) -> Found:
-    """Read everything. Raises Corrupt or DiskFailed."""
+    """Read and validate the snapshot and all log segments. Raises Corrupt or DiskFailed."""
     names = _names(disk)
     snapshot = decode_snapshot(SNAPSHOT_FILE, _read(disk, SNAPSHOT_FILE)) if SNAPSHOT_FILE in names else None
     numbers = [int(match[1], 16) for name in names if (match := _SEGMENT_FILE.fullmatch(name))]
@@ -175,7 +175,7 @@ def replay(disk: Disk, trailing_entries: int) -> Found:
 
 
 def _reconcile(log: _Log, snapshot: Snapshot | None) -> tuple[LogTerms, tuple[int, int] | None]:
-    """Hold the snapshot against the log: its terms, and where it has to restart if they do not fit."""
+    """Return the log's terms, and the snapshot's (index, term) if the log conflicts with the snapshot."""
     terms = LogTerms()
     index = snapshot.index if snapshot else 0
     if log.base is not None and log.base > index:

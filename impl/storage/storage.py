@@ -1,31 +1,27 @@
-"""A Raft server's durable state over the Disk port.
+"""A Raft server's durable state, on top of the `Disk` port.
 
-Files: `snapshot`, and the log in segments `log-<number, 16 hexadecimal digits>`. Segments rather than one
-file, for then dropping the old part of a log is removing files, and no entry that is kept is copied. (The
-same choice as etcd's and Kafka's.) Bytes in place are never changed: an entry that replaces others is
-appended like any other, and it is the order of writing that decides at replay, so a replaced suffix cannot
-come back. A segment begins with the hard state of its time, so removing older ones loses neither term nor
-vote.
+The files are `snapshot` and the log segments `log-<number, 16 hexadecimal digits>`. As in etcd and Kafka, the
+log is segmented so that compaction removes files and copies no entries. Written bytes are never overwritten.
+An entry that replaces others is appended like any other, and replay follows the order of writing, so a
+replaced suffix cannot reappear. Each segment starts with the current hard state, so removing older segments
+loses neither term nor vote.
 
-Group commit: `append` only collects. `sync` writes all that was collected as one batch with one write,
-flushes it, and in doing so covers everyone who appended before; what is appended meanwhile waits for the
-next `sync`, so there is never more than one write that is not flushed. `format` tells torn tails from
-damage by that.
+Group commit: `append` only buffers. `sync` writes the whole buffer as one batch with one write, and flushes
+it. Entries appended meanwhile wait for the next `sync`, so at most one write is ever unflushed. `format`
+relies on this to distinguish torn tails from damage.
 
-Order of events, so that a power cut anywhere leaves something to go on with:
+The following order makes every power cut recoverable:
 
-- A new segment is created by `Disk.replace` with its first batch in it, after all older ones are flushed:
-  it is there as a whole or not at all.
-- `install` first flushes the log, then replaces the snapshot, then begins a new segment, and then removes
-  segments that only hold entries long before the snapshot. The new segment says which is the oldest that
-  still counts, so a removed file that is back after a power cut is known as a left-over, and one that is
-  missing is missed. If a snapshot is found that the log does not reach, or whose last entry has another
-  term in the log, then the cut came before the new segment, and `open` gives up the log as `install` would
-  have done. (Raft section 7: a log that has the snapshot's last entry is kept beyond it, otherwise all of
-  it goes.)
-- `open` writes the newest segment anew, by `Disk.replace`, and only then returns. That cuts the torn tail for
-  good. It also makes durable what a killed process left in the kernel's memory, and what a failed flush left
-  there, wrongly marked as written: nothing that was read is handed on before it is safe.
+- A new segment is created atomically with its first batch (`Disk.replace`), after all older ones are flushed.
+- `install` flushes the log, replaces the snapshot, starts a new segment, and then removes the segments that
+  hold only entries before the trailing ones. The new segment names the oldest live segment, so replay detects
+  both a removed file that reappears after a power cut and a missing file. If the log does not reach the
+  snapshot, or has another term at its last index, the power failed before the new segment was created. `open`
+  then discards the log, as `install` would have done. (Raft section 7: entries after a snapshot are kept only
+  if the log has the snapshot's last entry.)
+- `open` rewrites the newest segment with `Disk.replace` before it returns. This truncates a torn tail
+  permanently. It also persists data that was only in the page cache, after a killed process or a failed flush
+  that marked it clean. All restored state is therefore durable.
 """
 
 from __future__ import annotations
@@ -52,23 +48,23 @@ TRAILING_ENTRIES = 10240
 """Entries kept before a snapshot. (hashicorp/raft, config.go, TrailingLogs.)"""
 
 SEGMENT_BYTES = 16 * 1024 * 1024
-"""A segment that has grown so large is followed by another."""
+"""The size at which a new segment is started."""
 
 
 class Storage:
-    """One server's term, vote, log and snapshot. Made by `open`; the disk stays the caller's to close.
+    """One server's term, vote, log and snapshot on disk. Create it with `open`; the caller closes the disk.
 
-    Files of other names on the same disk are not touched.
+    Other files on the same disk are not touched.
 
-    Every method may raise DiskFailed, after which nothing more is accepted. So it is if `sync` or `install`
-    is cancelled half-way: it is then not known what is on disk.
+    Every method may raise DiskFailed, after which all calls fail. Cancelling `sync` or `install` has the same
+    effect, because the disk's content is then unknown.
     """
 
     cut: Cut | None
-    """The torn tail that `open` cut, to be told to the operator."""
+    """The torn tail that `open` truncated, if any. Report it to the operator."""
 
     def __init__(self, disk: Disk, found: Found, trailing_entries: int, segment_bytes: int) -> None:
-        """Use `open`."""
+        """Initialize the storage from a replay. Callers use `open` instead."""
         self.cut = found.cut
         self._disk = disk
         self._trailing_entries = trailing_entries
@@ -94,9 +90,9 @@ class Storage:
         segment_bytes: int = SEGMENT_BYTES,
         load_state: Callable[[bytes], None] | None = None,
     ) -> tuple[Storage, Restored]:
-        """Read what there is (nothing, on a new disk) and make it durable. Raises Corrupt or DiskFailed.
+        """Restore the state on `disk`, which may be empty, and make it durable. Raises Corrupt or DiskFailed.
 
-        `Restored.entries` begins `trailing_entries` before the snapshot's end at the earliest. `load_state`
+        `Restored.entries` includes at most `trailing_entries` entries that the snapshot covers. `load_state`
         receives the snapshot's data before anything is written. If it raises, the files stay as they are.
         """
         found = replay(disk, trailing_entries)
@@ -111,11 +107,11 @@ class Storage:
         return storage, found.restored
 
     def append(self, hard_state: HardState | None, entries: Sequence[Entry]) -> None:
-        """Take what the next `sync` will make durable. Does not touch the disk.
+        """Buffer a hard state and entries for the next `sync`, without touching the disk.
 
-        The first entry follows the last one of the log, or replaces the log from its index on; the others
-        follow it. Raises ValueError for a gap, for an entry that a snapshot covers, and for any entry while
-        `install` is giving up the log.
+        The entries must be contiguous. The first one extends the log or replaces it from its index on. Raises
+        ValueError for a gap, for an entry that a snapshot covers, and for any entry while `install` is
+        discarding the log.
         """
         self._check()
         self._check_fit(entries)
@@ -127,16 +123,16 @@ class Storage:
             self._terms.append(entry.index, entry.term)
 
     async def sync(self) -> None:
-        """Everything that was appended before this call is durable when it returns."""
+        """Make everything that was appended before this call durable."""
         async with self._writing:
             await self._write_pending()
 
     async def install(self, snapshot: Snapshot) -> None:
-        """Make a snapshot durable, this server's own or the leader's, and drop the log that it covers.
+        """Persist a local or received snapshot, and drop the log that it covers.
 
-        Covers everything appended before, as `sync` does. Entries beyond the snapshot stay if the log has the
-        snapshot's last entry; otherwise the whole log goes, and only after that entries that follow the
-        snapshot can be appended. A snapshot that is not newer than the present one changes nothing.
+        This also syncs everything appended before. Entries after the snapshot stay if the log has the
+        snapshot's last entry. Otherwise the whole log is discarded, and no entries can be appended until that
+        is done. A snapshot that is not newer than the current one is ignored.
         """
         async with self._installing:
             self._check()
@@ -179,7 +175,7 @@ class Storage:
         newest.add(len(data), batch.entries)
 
     async def _begin_segment(self, kept: list[SegmentInUse], restart: tuple[int, int] | None) -> None:
-        """Write what is pending into a new segment, after which only it and `kept` are the log."""
+        """Write the pending records to a new segment. The log then consists of `kept` and that segment."""
         number = self._segments[-1].number + 1 if self._segments else 1
         header = SegmentHeader(number, kept[0].number if kept else number, self._next_batch)
         batch = Batch(self._hard_state, restart, self._take_pending())
@@ -224,7 +220,7 @@ class Storage:
 
     @contextlib.contextmanager
     def _failing(self, file: str) -> Iterator[None]:
-        """Whatever interrupts work on the disk ends the use of it."""
+        """Mark the storage as failed if any exception interrupts the enclosed disk operation."""
         try:
             yield
         except OSError as error:

@@ -1,4 +1,4 @@
-"""Where an agent's log goes: standard error, a file that begins anew from time to time, syslog.
+"""The agent's log formats and destinations: standard error, rotating files and syslog.
 
     2026-11-24T03:04:50.123Z [INFO]  agent.raft: entering leader state
     {"@level":"info","@message":"entering leader state","@module":"agent.raft","@timestamp":"2026-..."}
@@ -20,18 +20,18 @@ from splitbrain.impl.config import LOG_LEVELS, LogConfig
 
 _UNPRINTABLE = {code: f"\\x{code:02x}" for code in (*range(32), 127) if code != ord("\n")}
 _UNPRINTABLE[ord("\n")] = "\n  "
-"""Names and errors come from others: none of them begins a line of its own, or moves the cursor."""
+"""Escapes for control characters, so that untrusted text cannot forge a log line or move the cursor."""
 
 _LEVEL_NAMES = {"WARNING": "WARN", "CRITICAL": "ERROR"}
 
 
 def set_up(config: LogConfig) -> None:
-    """Raises OSError if a file cannot be written, or nobody listens to syslog."""
+    """Install the log handlers. Raises OSError if the log file or syslog cannot be opened."""
     handlers: list[logging.Handler] = [logging.StreamHandler()]
     if config.file:
         handlers.append(RotatingFile(config))
     if config.syslog:
-        from logging.handlers import SysLogHandler  # which loads much that hardly anybody needs
+        from logging.handlers import SysLogHandler  # Imported lazily: it is slow to load and rarely used.
 
         handlers.append(SysLogHandler("/dev/log", config.syslog))
     for handler in handlers:
@@ -57,7 +57,7 @@ class Throttle(logging.Filter):
         self._counts = Counter[object]()
 
     def filter(self, record: logging.LogRecord) -> bool:
-        if record.levelno != logging.WARNING or record.msg == "%s":  # which is no one kind
+        if record.levelno != logging.WARNING or record.msg == "%s":  # "%s" is shared by unrelated warnings.
             return True
         if (window := record.created // self.SECONDS) != self._window:
             self._window = window
@@ -69,7 +69,7 @@ class Throttle(logging.Filter):
 
 
 class Lines(logging.Formatter):
-    """For people."""
+    """A formatter for human-readable log lines."""
 
     def format(self, record: logging.LogRecord) -> str:
         text = _message(record).translate(_UNPRINTABLE)
@@ -78,7 +78,7 @@ class Lines(logging.Formatter):
 
 
 class AsJson(logging.Formatter):
-    """For programs: an object a line."""
+    """A formatter that writes one JSON object per line."""
 
     def format(self, record: logging.LogRecord) -> str:
         said = {
@@ -106,10 +106,10 @@ def _level(record: logging.LogRecord) -> str:
 
 
 class RotatingFile(logging.Handler):
-    """`consul.log` is `consul-1764126000000000000.log`: each file has the time of its beginning in its name.
+    """A log handler that starts a new file at startup, and when the current one is too large or too old.
 
-    Another one begins once a file is too large or too old, and with each start; the oldest ones go then.
-    Without a name behind the last slash it is `consul`.
+    File names include their creation time: `consul.log` becomes `consul-1764126000000000000.log`. A path that
+    ends in a slash uses the name `consul.log`. Rotation removes the oldest files beyond `files_max`.
     """
 
     def __init__(self, config: LogConfig, now_ns: Callable[[], int] = time.time_ns) -> None:
@@ -131,7 +131,7 @@ class RotatingFile(logging.Handler):
                 self._file.close()
                 self._remove_old()
                 self._file = self._begin()
-            except OSError:  # the log itself cannot say it
+            except OSError:  # This error cannot be written to the log.
                 self.handleError(record)
                 return
         try:

@@ -1,7 +1,6 @@
-"""The agent's log, for somebody who follows it from elsewhere (`/v1/agent/monitor`), in as much detail as
-he likes.
+"""Streaming of the agent's log to clients of `/v1/agent/monitor`, each at its own log level.
 
-While nobody follows, this costs nothing.
+This has no overhead while no client is subscribed.
 
 Source: Consul, logging/monitor/monitor.go.
 """
@@ -16,11 +15,12 @@ from collections.abc import Iterator
 from splitbrain.impl.telemetry import logs
 
 LINES_MAX = 512
-"""Who reads more slowly misses some, and is told so."""
+"""The number of lines buffered per client. A slower client loses lines, and gets a notice with their
+count."""
 
 
 class Follower(logging.Handler):
-    """One who follows."""
+    """A log handler that buffers lines for one monitor client."""
 
     def __init__(self, level: int, formatter: logging.Formatter | None) -> None:
         super().__init__(level)
@@ -35,7 +35,7 @@ class Follower(logging.Handler):
             self._missed += 1
 
     async def next(self) -> str:
-        """The next line, or what there is of them, each with its end."""
+        """Wait for a log line, and return all buffered lines as newline-terminated text."""
         lines = [await self._lines.get()]
         while not self._lines.empty():
             lines.append(self._lines.get_nowait())
@@ -46,13 +46,16 @@ class Follower(logging.Handler):
 
 
 class _Followers:
-    """All of them. The root logger lets through what the most curious one wants, and everybody else gets
-    what he got before."""
+    """The set of monitor clients.
+
+    It lowers the root logger's level to that of the most verbose client, and keeps the other handlers at the
+    configured level.
+    """
 
     def __init__(self) -> None:
         self._all: list[Follower] = []
         self._shown = logging.NOTSET
-        """From which level on the log has lines for everybody else."""
+        """The configured log level, which the other handlers keep."""
         self._let_through = logging.NOTSET
 
     def add(self, follower: Follower) -> None:
@@ -68,7 +71,7 @@ class _Followers:
         self._set_levels()
 
     def _look(self) -> None:
-        """Somebody may have set another level since."""
+        """Record the root logger's level as the configured one if other code has changed it."""
         level = logging.getLogger().level
         if not self._all or level != self._let_through:
             self._shown = level
@@ -87,7 +90,7 @@ _followers = _Followers()
 
 @contextlib.contextmanager
 def following(level: int, as_json: bool) -> Iterator[Follower]:
-    """From this level on."""
+    """Subscribe to the log records at `level` and above for the duration of the context."""
     handlers = logging.getLogger().handlers
     formatter = logs.AsJson() if as_json else next((one.formatter for one in handlers if one.formatter), None)
     follower = Follower(level, formatter)

@@ -1,4 +1,4 @@
-"""What is measured again and again, summed up: how often, how much, and between what.
+"""Running aggregates of repeated measurements: count, sum, minimum, maximum, mean and deviation.
 
 Source: go-metrics, inmem.go (AggregateSample).
 """
@@ -6,11 +6,11 @@ Source: go-metrics, inmem.go (AggregateSample).
 from __future__ import annotations
 
 Key = tuple[str, tuple[str | bytes, ...]]
-"""Its name, and what it is of: the values of its labels."""
+"""A metric's name and the values of its labels."""
 
 
 class Sample:
-    """One measure, since the agent started."""
+    """The aggregate of one metric's measurements since the agent started."""
 
     __slots__ = ("count", "least", "most", "squares", "total")
 
@@ -36,14 +36,14 @@ class Sample:
 
     @property
     def deviation(self) -> float:
-        """The standard one."""
+        """The sample standard deviation."""
         pairs = self.count * (self.count - 1)
         spread = self.count * self.squares - self.total * self.total
         return float((max(0.0, spread) / pairs) ** 0.5) if pairs else 0.0
 
 
 class Samples(dict[Key, Sample]):
-    """All of them."""
+    """The aggregates of all metrics, each created on first use."""
 
     def __missing__(self, key: Key) -> Sample:
         self[key] = made = Sample()

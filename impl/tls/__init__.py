@@ -1,1 +1,1 @@
-"""TLS for what agents say to each other and to clients: settings, certificates, and streams."""
+"""TLS for RPC between agents and for the HTTPS API: settings, certificates and connections."""

@@ -1,6 +1,7 @@
-"""Certificates for agents, and the authority that signs them.
+"""Generation of a certificate authority (CA) and of the agents' certificates.
 
-A server's is for `server.DATACENTER.DOMAIN`: who has it may be a server, and see all state.
+A server's certificate is issued for `server.DATACENTER.DOMAIN`. Its holder can act as a server and read all
+state.
 
 Source: Consul, tlsutil/generate.go.
 """
@@ -23,21 +24,21 @@ from cryptography.hazmat.primitives.serialization import (
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 COMMON_NAME_MAX = 64
-"""More is no name in X.509. Nobody looks at it: names count that are in the list of them."""
+"""X.509's length limit for a common name. Truncation is harmless: only the alternative names are verified."""
 
 CLOCKS_DIFFER = timedelta(minutes=5)
-"""A certificate is good so long before it was made, for whoever's clock is behind."""
+"""How far certificates are backdated, to tolerate clocks that are behind."""
 
 Pair = tuple[bytes, bytes]
 """A certificate and its key, in PEM."""
 
 
 class NoAuthority(ValueError):
-    """These are not the certificate and the key of an authority."""
+    """The CA's certificate or key is unreadable or unsupported, or they do not match."""
 
 
 def make_authority(name: str, days: int, domains: Sequence[str] = ()) -> Pair:
-    """`domains`: it can sign for no others, if there are any."""
+    """Create a self-signed CA. If `domains` is not empty, name constraints limit the CA to them."""
     key = ec.generate_private_key(ec.SECP256R1())
     serial = x509.random_serial_number()
     subject = _name(name or f"Consul Agent CA {serial}")
@@ -57,9 +58,10 @@ def make_authority(name: str, days: int, domains: Sequence[str] = ()) -> Pair:
 def make_certificate(
     authority: Pair, name: str, days: int, dns: Sequence[str], addresses: Sequence[str], *, both_ways: bool
 ) -> Pair:
-    """For these names and IP addresses. `both_ways`: to be asked, and to ask, of agents.
+    """Issue a certificate for these DNS names and IP addresses, signed by `authority`.
 
-    Raises NoAuthority, and ValueError for a name or an address that is none.
+    `both_ways` adds the extended key usages for server and client authentication. Raises NoAuthority, or
+    ValueError for an invalid name or address.
     """
     signer, signer_key = _authority(authority)
     key = ec.generate_private_key(ec.SECP256R1())

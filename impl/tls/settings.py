@@ -1,7 +1,7 @@
-"""What an agent is told about TLS, and what Python's `ssl` makes of it.
+"""An agent's TLS settings, and the `ssl` contexts built from them.
 
-There are two doors: the server port, for other agents (`tls.internal_rpc`), and the HTTPS API (`tls.https`).
-Each has settings of its own; what it is not told it takes from `tls.defaults`.
+The server RPC port (`tls.internal_rpc`) and the HTTPS API (`tls.https`) have separate settings. Both inherit
+unset values from `tls.defaults`.
 
 Source: Consul, tlsutil/config.go, agent/config (`buildTLSConfig`, `applyDeprecatedTLSConfig`).
 """
@@ -21,7 +21,7 @@ VERSIONS = {
     "TLSv1_1": ssl.TLSVersion.TLSv1_1,
     "TLSv1_2": ssl.TLSVersion.TLSv1_2,
     "TLSv1_3": ssl.TLSVersion.TLSv1_3,
-    # As they were called before Consul 1.12.
+    # The names before Consul 1.12.
     "tls10": ssl.TLSVersion.TLSv1,
     "tls11": ssl.TLSVersion.TLSv1_1,
     "tls12": ssl.TLSVersion.TLSv1_2,
@@ -39,44 +39,44 @@ CIPHERS = {
         ("AES_256_CBC_SHA", "AES256-SHA"),
     )
 }
-"""OpenSSL's names of the suites that Consul takes. Those of TLS 1.3 are not chosen."""
+"""Maps the cipher suites that Consul accepts to OpenSSL's names. TLS 1.3 suites are not configurable."""
 
 
 class BrokenTls(ValueError):
-    """These settings or files cannot be used: the text names them."""
+    """A TLS setting or file is invalid. The message names it."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Door:
-    """The settings of one of the two."""
+    """The TLS settings of one protocol: internal RPC or HTTPS."""
 
     ca_file: str = ""
-    """Whose certificates are good: one file, or the files of a folder."""
+    """The file of trusted CA certificates. If it is empty, the files in the directory `ca_path` are used."""
     ca_path: str = ""
     cert_file: str = ""
-    """Our own."""
+    """This agent's certificate."""
     key_file: str = ""
     verify_incoming: bool = False
-    """Let in who has a good certificate, and nobody else."""
+    """Whether incoming connections need a client certificate from a trusted CA."""
     verify_outgoing: bool = False
-    """Speak TLS with others, if theirs is good."""
+    """Whether outgoing connections use TLS and verify the peer's certificate."""
     tls_min_version: str = ""
     tls_cipher_suites: str = ""
-    """Between commas."""
+    """A comma-separated list of keys of `CIPHERS`."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class TlsConfig:
-    """Of both."""
+    """The TLS settings for internal RPC and for HTTPS."""
 
     internal_rpc: Door = field(default_factory=Door)
     verify_server_hostname: bool = False
-    """Take nobody for a server whose certificate is not for server.DATACENTER.DOMAIN."""
+    """Whether a server's certificate must be issued for server.DATACENTER.DOMAIN."""
     https: Door = field(default_factory=Door)
 
 
 def read(take: Callable[[str, Any], Any]) -> TlsConfig:
-    """`take(key, default)` gives the value of a key in the configuration. Raises BrokenTls."""
+    """Read and validate the TLS settings. `take(key, default)` returns a key's value. Raises BrokenTls."""
     defaults = {one.name: take(f"tls.defaults.{one.name}", None) for one in fields(Door)}
 
     def door(called: str) -> Door:
@@ -108,13 +108,13 @@ def _suites(door: Door) -> list[str]:
 
 
 class Contexts:
-    """What connections are made with. Certificates are read once, here."""
+    """The SSL contexts for an agent's connections. The constructor reads the certificate files."""
 
     def __init__(self, config: TlsConfig) -> None:
-        """Raises BrokenTls."""
+        """Load the certificates and build the contexts. Raises BrokenTls."""
         rpc, https = config.internal_rpc, config.https
         self.rpc_demanded = rpc.verify_incoming
-        """Whether other agents are let in by TLS alone."""
+        """Whether incoming RPC connections must use TLS."""
         self.names_demanded = config.verify_server_hostname
         for called, door in (("internal_rpc", rpc), ("https", https)):
             if door.verify_incoming and not (door.ca_file or door.ca_path):
@@ -126,12 +126,12 @@ class Contexts:
                     f"tls.{called}.verify_incoming: needs a certificate, too (cert_file, key_file)"
                 )
         self.rpc_in = _incoming(rpc, "internal_rpc")
-        """None: there is no certificate, and so no TLS."""
+        """The context for incoming RPC connections; None if there is no certificate."""
         self.expires = None if self.rpc_in is None else _expiry(rpc.cert_file)
-        """Of the RPC certificate, in seconds since the Unix epoch."""
+        """When the RPC certificate expires, in seconds since the Unix epoch."""
         self.https = _incoming(https, "https")
         self.rpc_out: ssl.SSLContext | None = None
-        """None: other agents are asked without TLS."""
+        """The context for outgoing RPC connections; None if they do not use TLS."""
         if rpc.verify_outgoing or config.verify_server_hostname:
             if not (rpc.ca_file or rpc.ca_path):
                 raise BrokenTls(
@@ -146,7 +146,7 @@ def _expiry(cert_file: str) -> float | None:
 
     try:
         return x509.load_pem_x509_certificate(Path(cert_file).read_bytes()).not_valid_after_utc.timestamp()
-    except (OSError, ValueError):  # OpenSSL accepts more, and a metric is no reason to refuse it
+    except (OSError, ValueError):  # OpenSSL accepts more formats, and only a metric needs this.
         return None
 
 
@@ -169,7 +169,7 @@ def _context(door: Door, called: str, protocol: int) -> ssl.SSLContext:
     for path in _authorities(door, called):
         try:
             context.load_verify_locations(path)
-        except OSError as error:  # ssl.SSLError is one
+        except OSError as error:  # This includes ssl.SSLError.
             raise _unreadable(f"tls.{called}.ca_file", path, error) from None
     if door.cert_file and door.key_file:
         try:
@@ -198,5 +198,5 @@ def _unreadable(key: str, files: str, error: OSError) -> BrokenTls:
 
 
 def _no_passphrase() -> str:
-    """Else OpenSSL would ask whoever sits at the terminal."""
+    """Refuse an encrypted key, for which OpenSSL would otherwise prompt on the terminal."""
     raise BrokenTls("tls: a key with a passphrase cannot be used")

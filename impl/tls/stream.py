@@ -1,12 +1,12 @@
-"""TLS on any stream: a session without a socket, and asyncio's protocols on it.
+"""TLS over any asyncio transport, using an in-memory session.
 
-The event loop's own TLS knows its own transports alone; this one works on any `ports.Network`.
+The event loop's built-in TLS works only with its own transports. This module works with any `ports.Network`.
 
 Rules
 -----
-1. A server's protocol hears of a connection when it begins, so that it can count it and end it; a client's
-   when its peer has proved who it is.
-2. Whatever is wrong with the peer's bytes or its certificate ends the connection, after an alert.
+1. On a server, the inner protocol is notified of a connection before the handshake, so that it can count and
+   close it. On a client, it is notified after the handshake has authenticated the peer.
+2. Invalid data or an invalid certificate from the peer causes an alert and closes the connection.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ log = logging.getLogger("agent.tls")
 
 
 class Session:
-    """One end of a TLS connection: bytes in, bytes out."""
+    """One end of a TLS connection, without I/O."""
 
     def __init__(self, context: ssl.SSLContext, *, server_side: bool, server_name: str | None = None) -> None:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -30,13 +30,13 @@ class Session:
             self._incoming, self._outgoing, server_side=server_side, server_hostname=server_name
         )
         self._unsent: list[bytes] = []
-        """What was sent before the handshake was over."""
+        """The plaintext that waits for the handshake to finish."""
         self.is_open = False
         self.has_ended = False
-        """Whether the peer has said that nothing more comes."""
+        """Whether the peer has sent close_notify."""
 
     def receive(self, data: bytes) -> bytes:
-        """What the peer has said with this. Raises ssl.SSLError."""
+        """Process bytes from the peer, and return the decrypted plaintext. Raises ssl.SSLError."""
         self._incoming.write(data)
         try:
             if not self.is_open:
@@ -68,24 +68,24 @@ class Session:
             left = left[self._ssl.write(left) :]
 
     def end(self) -> None:
-        """Say that nothing more comes."""
+        """Send close_notify."""
         try:
             self._ssl.unwrap()
         except ssl.SSLError:
-            pass  # it wants to hear the same of the peer, or the peer is gone: neither is waited for
+            pass  # Do not wait for the peer's close_notify. The peer may also be gone.
 
     def take(self) -> bytes:
-        """The bytes for the peer."""
+        """Return the encrypted bytes that must be sent to the peer."""
         return self._outgoing.read()
 
     def names(self) -> list[str]:
-        """Those that the peer's certificate is for, if one was demanded."""
+        """Return the DNS names in the peer's certificate, or [] if no certificate was required."""
         certificate: dict[str, Any] = dict(self._ssl.getpeercert() or {})
         return [name for kind, name in certificate.get("subjectAltName", ()) if kind == "DNS"]
 
 
 class TlsTransport(asyncio.Transport):
-    """What protocols write to, and what is beneath it."""
+    """A transport that encrypts writes and passes them to an underlying transport."""
 
     def __init__(self, beneath: asyncio.Transport, session: Session) -> None:
         super().__init__()
@@ -131,18 +131,18 @@ class TlsTransport(asyncio.Transport):
 
 
 class TlsProtocol(asyncio.Protocol):
-    """Has `inner` speak with the peer through a session."""
+    """A protocol that runs the `inner` protocol over a TLS session."""
 
     def __init__(self, inner: asyncio.Protocol, session: Session, *, greeting: bytes | None = None) -> None:
-        """`greeting`: we are the client, and say this before anything is encrypted."""
+        """Wrap `inner`. A client passes `greeting`, which is sent in plaintext before the handshake."""
         self.opened: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        """Done once the peer has proved who it is, or with an OSError if it has not."""
+        """A future that completes after the handshake, or fails with an OSError."""
         self.opened.add_done_callback(_look_at)
         self._inner = inner
         self._session = session
         self._greeting = greeting
         self._told = False
-        """Whether the inner protocol knows of the connection."""
+        """Whether the inner protocol's `connection_made` has been called."""
         self._peer = "?"
         self._error: Exception | None = None
 
@@ -204,13 +204,13 @@ class TlsProtocol(asyncio.Protocol):
 
 
 def explain(error: ssl.SSLError | ssl.CertificateError) -> str:
-    """Without the line of OpenSSL's source."""
+    """Return a readable message for a TLS error, without its location in the C source."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"its certificate is not good: {error.verify_message}"
     return f"TLS: {(getattr(error, 'reason', None) or str(error)).lower().replace('_', ' ')}"
 
 
 def _look_at(opened: asyncio.Future[None]) -> None:
-    """Nobody may be waiting for it: that is no error of its own."""
+    """Retrieve the future's exception, so that asyncio does not log it if the future is never awaited."""
     if not opened.cancelled():
         opened.exception()

@@ -1,45 +1,47 @@
-"""Gossip's promises, watched while the agents of one pool run: they concern all agents together.
+"""Checks of the gossip invariants that span all agents of one pool, made while the agents run.
 
 Verifies
 --------
-- Own Incarnation: a member's own incarnation never goes back while it runs.
-- Monotonic Belief: the incarnation that an agent knows of a member never goes back while it remembers it.
-- No Invented Incarnation: nobody knows of an incarnation that the member itself never had (SWIM section 4.2:
+- Own Incarnation: a member's own incarnation never decreases while it runs.
+- Monotonic Belief: the incarnation that an agent knows for a member never decreases while it knows the
+  member.
+- No Invented Incarnation: no agent knows an incarnation that the member itself never had (SWIM section 4.2:
   only the member increments it).
-- Alive Overrides Only When Newer: who was suspected, failed or left at one incarnation is alive again at a
-  higher one (SWIM section 4.2), unless it was forgotten meanwhile, or lives at another address.
-- Sane Changes: nobody joins who is there, is cleared who is no suspect, or fails who has left; and no running
-  agent believes that it has failed itself.
-- Probes in Turn: an agent probes every living member within 2n-1 of its probes, n being the most that it has
-  known (SWIM section 4.3).
-- Suspicions End: a suspect's time is as short as the confirmations that came, from its beginning (Lifeguard
-  section IV.B).
+- Alive Overrides Only When Newer: a suspect, failed or left member becomes alive again only at a higher
+  incarnation (SWIM section 4.2), unless it was forgotten meanwhile or has moved to another address.
+- Sane Changes: a present member does not join, only a suspect is cleared, and a member that left does not
+  fail. No running agent considers itself failed.
+- Probes in Turn: an agent probes every live member within 2n-1 of its probes, where n is the largest pool
+  size that it has known (SWIM section 4.3).
+- Suspicions End: a suspicion's timeout counts from its start, and is no longer than its confirmations allow
+  (Lifeguard section IV.B).
 
 Does not verify
 ---------------
-- That failures are found, or only the failed: that is a matter of time, and `checkers.membership.gossip`'s.
-- Agents of other make, and forged messages, may say what they like: of members that were never started here,
-  only Monotonic Belief and the rules of changes are demanded.
+- That failures are detected, or that only failed members are accused. Both depend on timing, and
+  `checkers.membership.gossip` checks them.
+- Other implementations and forged messages. For members that were not started here, only Monotonic Belief and
+  the rules for changes apply.
 
 Use
 ---
     invariants = GossipInvariants()
     core = invariants.watching(Gossip)(name, address, tags, config, random, now_ns)
 
-The class that `watching` returns reports itself at every `take`. To observe by hand instead:
+The class that `watching` returns reports its state at every `take`. To report manually instead:
 
-    invariants.started(core)               an agent began to run, or began to run again
-    invariants.observe(core, effects)      its core was given some input, and these effects were taken
-    invariants.sweep(core)                 at any time, and for thoroughness: look at all that it believes
+    invariants.started(core)               an agent started or restarted
+    invariants.observe(core, effects)      its core handled an input and returned these effects
+    invariants.sweep(core)                 optional, at any time: check its whole member list
 
-Each raises PropertyViolated, which says what, who and where. A shell may catch that with its other errors, so
-the first is also kept, as `violation`.
+Each call may raise PropertyViolated, which names the invariant, the observer and the member. A shell might
+catch that exception with its other errors, so the first one is also stored in `violation`.
 
 Cost
 ----
-Every observation costs a comparison, and O(1) for each MemberChanged, probe and accusation. A belief can also
-change without any (a suspicion at a higher incarnation of who is suspected anyway); `sweep` sees that too, in
-O(members). Memory is O(agents × members).
+Every observation costs a comparison, and O(1) for each MemberChanged, probe and accusation. Some changes have
+no effect to observe, such as a higher incarnation of a member that is already suspect. `sweep` finds those
+too, in O(members). Memory is O(agents × members).
 """
 
 from __future__ import annotations
@@ -58,9 +60,9 @@ Core = TypeVar("Core", bound=Gossip)
 
 
 class PropertyViolated(AssertionError):
-    """A promise is broken: look at what `observer` believes of `member`.
+    """A violation of a gossip invariant in `observer`'s view of `member`.
 
-    `expected` is what was known before, `found` is what contradicts it.
+    `expected` is the value known earlier, and `found` is the value that contradicts it.
     """
 
     def __init__(
@@ -76,10 +78,10 @@ class PropertyViolated(AssertionError):
 
 @dataclass(slots=True, eq=False)
 class _Belief:
-    """What an agent last said of a member."""
+    """The last state that an agent reported for a member."""
 
     status: str
-    """As `Member.status`, or `suspect`."""
+    """A `Member.status` value, or "suspect"."""
     incarnation: int
     address: Address
     changed_ns: int
@@ -87,44 +89,43 @@ class _Belief:
 
 @dataclass(slots=True, eq=False)
 class _Probes:
-    """Those of one agent in this life."""
+    """The probe counters of one agent since its last start."""
 
     count: int = 0
     members_max: int = 0
-    """How many members it has known, itself included."""
+    """The largest number of members that the agent has known, including itself."""
     last: dict[str, int] = field(default_factory=dict)
-    """By member: the number of its last probe, or of the one before it came."""
+    """For each member, the value of `count` when it was last probed, or when it joined."""
 
 
 class GossipInvariants:
-    """Watches the agents of one pool."""
+    """A checker of the gossip invariants for the agents of one pool."""
 
     def __init__(self) -> None:
         self.violation: PropertyViolated | None = None
         self._own: dict[str, int] = {}
-        """By agent: its incarnation in this life."""
+        """Each agent's current incarnation."""
         self._highest: dict[str, int] = {}
-        """By agent: its highest incarnation in any life."""
+        """Each agent's highest incarnation across restarts."""
         self._beliefs: dict[str, dict[str, _Belief]] = {}
-        """By observer, then by member."""
+        """The last reported member states, by observer and then by member."""
         self._probes: dict[str, _Probes] = {}
-        """By observer."""
         self._suspicions: dict[tuple[str, str], tuple[Suspicion, int]] = {}
-        """By observer and suspect: the suspicion, and how many members there were when it began."""
+        """For each (observer, suspect), the suspicion and the pool size when it began."""
 
     def watching(self, core: type[Core]) -> type[Core]:
-        """The same core, which reports itself."""
+        """Return a subclass of `core` that reports to this checker."""
         return cast(type[Core], type(core.__name__, (Watched, core), {"_invariants": self}))
 
     def started(self, core: Gossip) -> None:
-        """An agent runs, and remembers nothing."""
+        """Record that an agent has started with an empty member list."""
         self._own[core.name] = core.incarnation
         self._highest[core.name] = max(self._highest.get(core.name, 0), core.incarnation)
         self._beliefs[core.name] = {}
         self._probes[core.name] = _Probes()
 
     def observe(self, core: Gossip, effects: Sequence[Effect]) -> None:
-        """An agent's core may have changed, and says so in its effects."""
+        """Check an agent's incarnation and the member changes in its `effects`."""
         if core.incarnation != self._own[core.name]:
             self._observe_own(core)
         beliefs = self._beliefs[core.name]
@@ -133,7 +134,7 @@ class GossipInvariants:
                 self._observe_change(core, beliefs, effect)
 
     def probed(self, core: Gossip, name: str) -> None:
-        """An agent has begun to probe a member."""
+        """Record that an agent started to probe the member `name`, and check Probes in Turn."""
         probes = self._probes[core.name]
         probes.count += 1
         probes.members_max = max(probes.members_max, len(core._table))
@@ -144,13 +145,13 @@ class GossipInvariants:
             raise self._violated("Probes in Turn", "left out for long", core.name, name, allowed, turns)
 
     def accused(self, core: Gossip, name: str) -> None:
-        """An agent was told that a member is suspect, and may have believed it."""
+        """Check Suspicions End after an agent has handled a suspect update about the member `name`."""
         trial, node = core._trials.get(name), core._table.get(name)
         if trial is None or node is None:
             return
         suspicion, config = trial.suspicion, core.config
         known, members = self._suspicions.get((core.name, name), (None, 0))
-        if known is not suspicion:  # what it was given counts, also when members come and go meanwhile
+        if known is not suspicion:  # The timeout depends on the pool size when the suspicion began.
             members = len(core._table)
             self._suspicions[core.name, name] = suspicion, members
         shortest = formulas.suspicion_timeout_min_ns(
@@ -172,7 +173,7 @@ class GossipInvariants:
             )
 
     def sweep(self, core: Gossip) -> None:
-        """Look at everything that an agent believes."""
+        """Check the incarnations of all members that an agent knows."""
         beliefs = self._beliefs[core.name]
         for member in core.members():
             belief = beliefs.get(member.name)
@@ -238,7 +239,7 @@ class GossipInvariants:
             )
 
     def _may_be_forgotten(self, core: Gossip, belief: _Belief, now_ns: int) -> bool:
-        """Whether memberlist may have dropped the member, so that it believes whatever it hears next."""
+        """Return whether memberlist may have dropped the member, and would then accept any incarnation."""
         if belief.status == "failed":
             return now_ns - belief.changed_ns > core.config.gossip_to_the_dead_ns
         return belief.status == "left" and now_ns - belief.changed_ns > core.config.tombstone_timeout_ns
@@ -288,7 +289,7 @@ class GossipInvariants:
 
 
 class Watched(Gossip):
-    """What `GossipInvariants.watching` adds to a core."""
+    """The mixin with which a gossip core reports to `GossipInvariants`."""
 
     _invariants: GossipInvariants
 

@@ -2,14 +2,14 @@
 
 Rules
 -----
-1. A seed decides everything: the cores' randomness, latencies and losses, each from a stream of its own.
-2. Datagrams are lost, delayed and therefore reordered. Streams are held while they cannot pass and tried
-   again at TCP's intervals, so that a connection attempted during a cut may come about after its heal.
-3. A killed process's host still refuses streams; a paused process loses nothing that fits its socket's
-   buffer, takes it in when it resumes, and only then looks at the clock.
-4. Cuts are per direction. Nothing sent over a cut direction arrives, whatever its way back.
+1. The seed determines the run. Each core and the network draw from separate random generators.
+2. Datagrams can be lost, delayed and therefore reordered. A blocked stream is retried at TCP's
+   retransmission intervals, so a connection attempted during a partition may succeed after it heals.
+3. The host of a killed process refuses connections. A paused process buffers datagrams up to its socket's
+   limit. When it resumes, it handles them before its timers.
+4. Links are cut per direction. Nothing arrives over a cut direction, even if the reverse direction works.
 
-For tests of the core and for studies of pools larger than one machine can run as processes.
+Use it to test the core, and to study pools that are too large to run as processes on one machine.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from splitbrain.impl.gossip.stream import StreamReader
 
 _PORT = 7946
 _STREAM_RETRY_NS = (0, 1 * SECOND, 3 * SECOND, 7 * SECOND, 15 * SECOND)
-"""When TCP sends a segment again that was not acknowledged, from the first time on."""
+"""The times at which TCP transmits an unacknowledged segment, relative to the first attempt."""
 _SOCKET_BUFFER_PACKETS = 256
 
 
@@ -43,7 +43,7 @@ class _Process:
 
 @dataclass(frozen=True, slots=True)
 class Happened:
-    """An effect that is not for the network."""
+    """A logged notification of a core: any effect other than sending a datagram or opening a stream."""
 
     time_ns: int
     node: str
@@ -51,7 +51,8 @@ class Happened:
 
 
 class Pool:
-    """Add agents, let time pass, damage things, look at what everyone believes."""
+    """A simulated gossip pool, with methods to start agents, advance time, inject faults and inspect
+    views."""
 
     def __init__(
         self,
@@ -98,7 +99,7 @@ class Pool:
         return process.core
 
     def start_joined(self, count: int, core: type[Gossip] = Gossip) -> list[str]:
-        """Start n1 … n`count`, joined through n1, and wait until everyone knows everyone."""
+        """Start agents n1 … n`count`, join them through n1, wait for convergence, and return their names."""
         names = [f"n{number}" for number in range(1, count + 1)]
         for name in names:
             self.start(name, {"role": "test"}, core)
@@ -108,7 +109,7 @@ class Pool:
         return names
 
     def start_acquainted(self, count: int, core: type[Gossip] = Gossip) -> list[str]:
-        """Start n1 … n`count` as a pool that joined long ago: nothing of that is simulated."""
+        """Start agents n1 … n`count` as an already converged pool, and return their names."""
         names = [f"n{number}" for number in range(1, count + 1)]
         acquaint([self.start(name, {"role": "test"}, core) for name in names])
         return names
@@ -120,7 +121,7 @@ class Pool:
         self.input(name, lambda core, now_ns: core.join([self._processes[seed].address], now_ns))
 
     def input(self, name: str, call: Callable[[Gossip, int], object]) -> None:
-        """Call a method of a core and carry out what follows from it."""
+        """Call `call(core, now_ns)` on the agent's core, and carry out the resulting effects."""
         process = self._processes[name]
         call(process.core, self.now_ns)
         self._settle(name, process)
@@ -141,13 +142,13 @@ class Pool:
         self._settle(name, process)
 
     def live(self) -> list[str]:
-        """Whoever was not killed."""
+        """Return the names of the agents that have not been killed."""
         return [name for name, process in self._processes.items() if process.alive]
 
     # --- links
 
     def cut(self, sources: Iterable[str], targets: Iterable[str]) -> None:
-        """Cut this direction."""
+        """Drop all traffic from `sources` to `targets`. The reverse direction is unaffected."""
         targets = list(targets)
         for source in sources:
             self._cut |= dict.fromkeys((source, target) for target in targets)
@@ -166,11 +167,14 @@ class Pool:
     # --- time
 
     def run(self, duration_ns: int) -> None:
-        """Let time pass."""
+        """Advance virtual time by `duration_ns`."""
         self._run_to(self.now_ns + duration_ns, lambda: False)
 
     def run_until(self, condition: Callable[[], bool], limit_ns: int) -> int:
-        """Let time pass until a condition holds; returns how long. AssertionError after `limit_ns`."""
+        """Advance time until `condition` holds, and return the elapsed nanoseconds.
+
+        Raises AssertionError after `limit_ns`.
+        """
         start_ns = self.now_ns
         if not condition() and not self._run_to(start_ns + limit_ns, condition):
             raise AssertionError(f"not within {limit_ns / SECOND:.1f} s:\n{self.describe()}")
@@ -181,7 +185,7 @@ class Pool:
         while self._heap and self._heap[0][0] <= end_ns:
             self.now_ns, _, action = heapq.heappop(self._heap)
             action()
-            # Beliefs change only with an event, so the condition need not be looked at more often.
+            # Views change only with a logged effect, so the condition is checked only then.
             if len(self.happened) != seen:
                 seen = len(self.happened)
                 if condition():
@@ -189,24 +193,24 @@ class Pool:
         self.now_ns = end_ns
         return condition()
 
-    # --- looking
+    # --- inspection
 
     def status(self, observer: str, name: str) -> str:
-        """What the observer believes, "unknown" if it does not know the name."""
+        """Return the status of the member `name` in `observer`'s view, or "unknown"."""
         member = self.core(observer).member(name)
         return "unknown" if member is None else member.status
 
     def seen_by_all(self, name: str, status: str) -> bool:
-        """Whether every other live agent believes it."""
+        """Return whether every other live agent sees the member `name` with this status."""
         return all(self.status(observer, name) == status for observer in self.live() if observer != name)
 
     def all_agree(self) -> bool:
-        """Whether every live agent sees every live agent alive, and no suspect."""
+        """Return whether every live agent sees every live agent as alive and not suspect."""
         live = self.live()
         return all(_is_well(self.core(observer).member(name)) for observer in live for name in live)
 
     def changes(self, change: str, name: str | None = None) -> list[Happened]:
-        """The `MemberChanged` of one kind so far, about one member or all."""
+        """Return the logged `MemberChanged` effects of kind `change`, for the member `name` or for all."""
         return [
             each
             for each in self.happened
@@ -216,7 +220,7 @@ class Pool:
         ]
 
     def describe(self) -> str:
-        """One line per live agent: whom it sees how."""
+        """Return one line per live agent with the status and incarnation of each member in its view."""
         return "\n".join(
             f"{observer}: "
             + " ".join(
@@ -226,7 +230,7 @@ class Pool:
             for observer in self.live()
         )
 
-    # --- machinery
+    # --- event loop and network
 
     def _later(self, time_ns: int, action: Callable[[], None]) -> None:
         self._serial += 1
@@ -236,7 +240,7 @@ class Pool:
         return self._random.randint(*self._latency_ns)
 
     def _settle(self, name: str, process: _Process) -> None:
-        """Carry out the effects of an input and plan the next tick."""
+        """Carry out a core's effects and schedule its next tick."""
         for effect in process.core.take():
             match effect:
                 case SendDatagram():
@@ -276,7 +280,7 @@ class Pool:
         self._settle(name, process)
 
     def _open(self, source: str, process: _Process, effect: OpenStream, since_ns: int) -> None:
-        """Find the first moment at which the request passes, and the answer passes back."""
+        """Schedule the connection attempts of a stream, and its timeout."""
         target = self._by_address.get(effect.to)
         deadline_ns = since_ns + effect.timeout_ns
         for offset_ns in _STREAM_RETRY_NS:

@@ -1,1 +1,2 @@
-"""Clusters of Raft cores: `simulation` has clients and faults at random times, `settings` which."""
+"""Simulated clusters of Raft cores. `simulation` adds random clients and faults, which `settings`
+configures."""

@@ -1,4 +1,4 @@
-"""A cluster of cores in one thread and in virtual time: servers with disks and clocks, a network, invariants.
+"""A cluster of Raft cores in one thread and in virtual time, with simulated disks, clocks and network.
 
     cluster = Cluster(seed, Setting(servers=3))
     cluster.advance(1000 * MILLISECOND_NS)
@@ -7,12 +7,12 @@
     cluster.advance(500 * MILLISECOND_NS)
     cluster.converge(within_ns=5000 * MILLISECOND_NS)
 
-`invariants` says what is verified at every step; PropertyViolated is what any of these may raise.
-`Simulation` adds clients, and faults at random times. Those of the setting that belong to messages, disks and
-clocks are at work here already.
+The properties in `invariants` are checked at every step, so any of these calls may raise PropertyViolated.
+`Cluster` injects the setting's message, disk and clock faults. `Simulation` adds clients and the other
+faults.
 
-A run is decided by its seed, its setting, the classes under test, and what is done to it. Each purpose draws
-from a stream of its own, so that one fault less leaves the other draws as they were, as long as the run does.
+The seed, the setting, the classes under test and the calls made determine a run. Each purpose has its own
+random generator, so removing one fault leaves the other draws unchanged until the runs diverge.
 """
 
 from __future__ import annotations
@@ -36,26 +36,26 @@ from splitbrain.impl.simulation.raft.settings import Faults, Moment, RecordKind,
 PPM = 1_000_000
 
 QUEUE_MAX = 20_000
-"""More events than this cannot be under way at a time, unless messages beget messages."""
+"""The limit on pending events. Only a message storm exceeds it."""
 
 
 class Machine(Protocol):
     """A state machine to replicate."""
 
     def apply(self, entry: Entry) -> None:
-        """Take in the next entry, of whatever kind."""
+        """Apply the next committed entry, of any kind."""
 
     def snapshot(self) -> bytes:
-        """The state as of now."""
+        """Return the current state as bytes."""
 
     def restore(self, data: bytes) -> None:
-        """Become what a snapshot says."""
+        """Replace the state with a snapshot's."""
 
     def digest(self) -> object:
-        """Equal where the states are equal. Asked for after every entry."""
+        """Return a value that is equal for equal states. It is called after every entry."""
 
     def command(self, number: int) -> bytes:
-        """Something for a client to propose."""
+        """Return the command that a simulated client proposes as its proposal `number`."""
 
 
 class Checksum:
@@ -93,27 +93,27 @@ class SimulatedServer:
     machine: Machine = field(default_factory=Checksum)
     applied_index: int = 0
     applying: deque[Effects] = field(default_factory=deque)
-    """What the state machine has yet to take in."""
+    """The batches of committed entries and snapshots that wait to be applied."""
     wake_ns: int = NEVER_NS
-    """When its core is looked at next, on its own clock."""
+    """When the server's next timer event is due, on its own clock."""
     resume_ns: int = 0
-    """It is paused until then."""
+    """The server is paused until this global time."""
     clock_offset_ns: int = 0
     clock_rate: int = PPM
     reads: dict[int, int] = field(default_factory=dict)
-    """By request: the index that was committed when it was asked for."""
+    """For each pending read, the cluster's commit index when it was requested."""
 
     def local_ns(self, now_ns: int) -> int:
-        """What its clock shows."""
+        """Convert a global time to this server's clock."""
         return self.clock_offset_ns + now_ns * self.clock_rate // PPM
 
     def global_ns(self, local_ns: int) -> int:
-        """When its clock will show at least that."""
+        """Return the first global time at which this server's clock reaches `local_ns`."""
         return -((self.clock_offset_ns - local_ns) * PPM // self.clock_rate)
 
 
 class Cluster:
-    """Servers in virtual time."""
+    """A simulated Raft cluster in virtual time."""
 
     def __init__(
         self,
@@ -131,9 +131,9 @@ class Cluster:
         self.servers = {name: SimulatedServer(name, Disk(self.config.trailing_entries)) for name in names}
         self.invariants = RaftInvariants(lambda name: self.servers[name].local_ns(self.now_ns))
         self.reached: Counter[str] = Counter()
-        """How often what happened: which faults and rare events this run has seen."""
+        """Coverage counters: how often each fault and rare event occurred in this run."""
         self.events = 0
-        """How many events there were, as a measure of work."""
+        """The number of events processed, as a measure of work."""
         self._seed = seed
         self._core = self.invariants.watching(core)
         self._machine = machine
@@ -154,7 +154,7 @@ class Cluster:
         self.faults = setting.faults
 
     def _bootstrap(self, members: Configuration) -> None:
-        """Start them all, and have the members' first configuration on disk before anything can fail."""
+        """Start all servers, and sync the members' first configuration before any fault can occur."""
         for server in self.servers.values():
             core = self.start(server)
             if members.get(server.id) is not None:
@@ -162,7 +162,7 @@ class Cluster:
                 self.pump(server, core)
         self.advance(self.faults.sync_ns_max)
 
-    # ---- Looking
+    # ---- Inspection
 
     @property
     def committed(self) -> int:
@@ -170,11 +170,11 @@ class Cluster:
         return self.invariants.committed_index
 
     def live(self) -> list[tuple[SimulatedServer, Raft]]:
-        """The servers that run."""
+        """Return each running server with its core."""
         return [(server, server.core) for server in self.servers.values() if server.core is not None]
 
     def leaders(self) -> list[tuple[SimulatedServer, Raft]]:
-        """Running servers that believe to be leader."""
+        """Return each running, unpaused server that considers itself leader, with its core."""
         return [
             (server, core)
             for server, core in self.live()
@@ -182,15 +182,15 @@ class Cluster:
         ]
 
     def leader(self) -> Raft:
-        """The leader of the latest term, which must exist."""
+        """Return the core of the leader with the highest term. There must be a leader."""
         return max((core for _, core in self.leaders()), key=lambda core: core.term)
 
     def others(self, *names: ServerId) -> list[ServerId]:
-        """All servers but these."""
+        """Return the ids of all servers except `names`."""
         return [name for name in self.servers if name not in names]
 
     def fingerprint(self) -> int:
-        """Equal for equal runs."""
+        """Return a checksum of the run so far, for testing determinism."""
         states = [
             (server.id, server.life, server.applied_index, server.machine.digest())
             for server in self.servers.values()
@@ -201,7 +201,7 @@ class Cluster:
     # ---- Time
 
     def advance(self, duration_ns: int) -> None:
-        """Let so much time pass."""
+        """Advance virtual time by `duration_ns`, processing the events that are due."""
         queue, pop = self._queue, heapq.heappop
         end_ns = self.now_ns + duration_ns
         while queue and queue[0][0] <= end_ns:
@@ -213,16 +213,16 @@ class Cluster:
         self.now_ns = end_ns
 
     def at(self, when_ns: int, handler: Callable[[Any, Any], None], subject: Any, argument: Any) -> None:
-        """Call `handler(subject, argument)` then."""
+        """Schedule `handler(subject, argument)` for the global time `when_ns`."""
         self._serial += 1
         heapq.heappush(self._queue, (when_ns, self._serial, handler, subject, argument))
 
     def stream(self, purpose: str) -> Random:
-        """Randomness for one purpose."""
+        """Return a random generator that is seeded by the run's seed and `purpose`."""
         return Random(f"{self._seed} {purpose}")
 
     def converge(self, within_ns: int) -> None:
-        """The liveness phase: heal everything, then demand that a command is applied by every member."""
+        """Check liveness: heal all faults, and require that every member applies a new command in time."""
         self.faults = Faults()
         self.heal()
         for server in self.servers.values():
@@ -260,7 +260,7 @@ class Cluster:
         restored = server.disk.restored()
         server.life += 1
         random = self.stream(f"server {server.id}, life {server.life}")
-        # The time of another boot has another origin.
+        # The monotonic clock has a new origin after each boot.
         server.clock_offset_ns = int(random.random() * 1e9) - self.now_ns * server.clock_rate // PPM
         server.machine = self._machine()
         server.applying.clear()
@@ -276,13 +276,13 @@ class Cluster:
         return core
 
     def crash(self, server: SimulatedServer, survivors: int = 0) -> None:
-        """Cut a server's power: of the writes under way only the first so many have happened."""
+        """Cut a server's power. Only the first `survivors` of its unsynced writes reach the disk."""
         server.core = None
         self.invariants.stopped(server.id)
         server.disk.crash(survivors)
 
     def restart_later(self, server: SimulatedServer, down_ns: int) -> None:
-        """Start a server that has crashed, unless somebody else does."""
+        """Restart a crashed server after `down_ns`, unless it has been restarted by then."""
         self.at(self.now_ns + down_ns, self._restart, server, server.life)
 
     def _restart(self, server: SimulatedServer, life: int) -> None:
@@ -290,17 +290,21 @@ class Cluster:
             self.start(server)
 
     def lose_power(self, server: SimulatedServer, survivors: int) -> None:
-        """Crash, and start again: half of the time at once, when others still remember what it promised."""
+        """Crash a server and schedule its restart.
+
+        Half of the restarts are almost immediate, while the peers still rely on the server's earlier
+        messages.
+        """
         self.crash(server, survivors)
         at_once = self._disks.random() < 0.5
         down_ns = self._disks.random() * self.config.heartbeat_timeout_ns * (0.05 if at_once else 2)
         self.restart_later(server, int(down_ns))
 
     def elected(self, server: SimulatedServer, core: Raft) -> None:
-        """There is a new leader. For subclasses."""
+        """Handle the election of a new leader. Subclasses may override this hook."""
 
     def pump(self, server: SimulatedServer, core: Raft) -> None:
-        """Carry out what the core wants, and see to it that it is woken. To be called after any input."""
+        """Carry out the core's effects and schedule its next tick. Call this after every input."""
         effects = core.take()
         if effects:
             for message in effects.send_now:
@@ -323,7 +327,8 @@ class Cluster:
             self._plan_wake(server, core)
 
     def _plan_wake(self, server: SimulatedServer, core: Raft) -> None:
-        """See to it that it is woken in time. Too early does no harm: most deadlines are put off again."""
+        """Schedule a wakeup at the core's deadline. It is often early, because most deadlines are
+        postponed."""
         server.wake_ns = core.deadline_ns
         self.at(max(self.now_ns, server.global_ns(server.wake_ns)), self._wake, server, core)
 
@@ -335,7 +340,7 @@ class Cluster:
             return
         now_ns = server.local_ns(self.now_ns)
         if now_ns < server.wake_ns:
-            return  # another is due earlier
+            return  # This wakeup was superseded.
         server.wake_ns = NEVER_NS
         if now_ns >= core.deadline_ns:
             core.tick(now_ns)
@@ -346,7 +351,7 @@ class Cluster:
     # ---- Disks
 
     def write(self, server: SimulatedServer, write: Effects | Snapshot) -> None:
-        """Begin a write; a Snapshot is one of the server's own."""
+        """Start a disk write. A `Snapshot` argument is a snapshot that the server took itself."""
         server.disk.writing.append(write)
         at_once = bool(self.faults.power_cuts) and self._disks.random() < 0.5
         if at_once and self._power_fails(server, write, "written"):
@@ -355,7 +360,7 @@ class Cluster:
             self._start_sync(server)
 
     def _start_sync(self, server: SimulatedServer) -> None:
-        """One sync for all that waits for the disk; what comes meanwhile waits for the next one."""
+        """Start one sync for all pending writes. Later writes wait for the next sync."""
         when_ns = self.now_ns + int(self._disks.random() * self.faults.sync_ns_max)
         self.at(when_ns, self._synced, server, (server.core, len(server.disk.writing)))
 
@@ -386,7 +391,8 @@ class Cluster:
         self.pump(server, core)
 
     def _sync_fails(self, server: SimulatedServer, count: int) -> bool:
-        """Whether power fails in a sync of so many writes, or after it and before anybody was told."""
+        """Randomly cut the power during or just after a sync of `count` writes, and return whether it was
+        cut."""
         for position in range(count):
             write = server.disk.writing[position]
             if self._power_fails(server, write, "written"):
@@ -410,7 +416,7 @@ class Cluster:
     # ---- State machines
 
     def _apply(self, server: SimulatedServer, effects: Effects) -> None:
-        """Give the state machine what is committed; it may take its time."""
+        """Queue committed entries for the state machine, which may apply them after a delay."""
         server.applying.append(effects)
         if len(server.applying) > 1:
             return
@@ -448,7 +454,7 @@ class Cluster:
     # ---- Network
 
     def cut(self, links: Iterable[tuple[ServerId, ServerId]]) -> None:
-        """Nothing arrives over these any more, each in one direction."""
+        """Drop all messages on these directed (source, target) links."""
         self._cut |= dict.fromkeys(links)
 
     def partition(self, *parts: Iterable[ServerId]) -> None:
@@ -457,12 +463,12 @@ class Cluster:
         self.cut((a, b) for one in groups for other in groups if one is not other for a in one for b in other)
 
     def mend(self, links: Iterable[tuple[ServerId, ServerId]]) -> None:
-        """These work again."""
+        """Restore these directed links."""
         for link in links:
             self._cut.pop(link, None)
 
     def heal(self) -> None:
-        """All links work again."""
+        """Restore all links."""
         self._cut = {}
 
     def _send(self, message: Message) -> None:
@@ -494,12 +500,12 @@ class Cluster:
 
 
 def address_of(name: ServerId) -> str:
-    """A made-up address."""
+    """Return a placeholder address for the server `name`."""
     return f"10.0.0.{name}:8300"
 
 
 def _kind(server: SimulatedServer, write: Effects | Snapshot) -> RecordKind | None:
-    """What a crash in the middle of this write is about; None if there is nothing to write."""
+    """Return the kind of record that a write persists, for matching power cuts; None if it is empty."""
     if isinstance(write, Snapshot) or write.snapshot is not None:
         return "snapshot"
     if write.hard_state is not None:

@@ -1,6 +1,6 @@
-"""Single cores and their disks, for tests that play the network themselves.
+"""Single Raft cores and simulated disks, for tests that deliver the messages themselves.
 
-`cluster` has whole clusters in virtual time.
+`cluster` simulates whole clusters in virtual time.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from splitbrain.impl.raft.types import Config, Effects, HardState, Restored, Rol
 
 
 def members(*voters: ServerId, nonvoters: tuple[ServerId, ...] = ()) -> Configuration:
-    """A configuration with made-up addresses."""
+    """Return a configuration of these voters and non-voters, with placeholder addresses."""
     return Configuration(
         tuple(Server(name, f"10.0.0.{name}:8300", name in voters) for name in (*voters, *nonvoters))
     )
@@ -40,7 +40,7 @@ def follower(
     config: Config = Config(),  # noqa: B008 - immutable
     core: type[Raft] = Raft,
 ) -> Raft:
-    """A server restarted at time 0, whose log has entries of the terms `log`, from index 1."""
+    """Return a follower restarted at time 0. `log` lists the terms of its entries, from index 1."""
     start = Snapshot(0, 0, configuration, b"")
     entries = [Entry(index, of, EntryKind.COMMAND, b"%d" % index) for index, of in enumerate(log, 1)]
     restored = Restored(HardState(term, vote), start, entries)
@@ -48,9 +48,9 @@ def follower(
 
 
 def candidate(raft: Raft) -> int:
-    """Let its election timer fire and its pre-votes be granted, so that it asks for votes: the time then.
+    """Make `raft` a candidate by expiring its election timer and granting its pre-votes. Return the time.
 
-    What it has sent is still to be taken.
+    The caller still has to take its messages.
     """
     now_ns = raft.deadline_ns
     raft.tick(now_ns)
@@ -61,7 +61,8 @@ def candidate(raft: Raft) -> int:
 
 
 def leader(raft: Raft) -> int:
-    """Have it elected: the time then. It has sent nothing yet; its first entry is not on disk yet."""
+    """Elect `raft`, and return the time. Its first AppendEntries is not taken, and its no-op is not
+    synced."""
     now_ns = candidate(raft)
     settle(raft)
     for voter in raft.configuration.voters:
@@ -71,7 +72,7 @@ def leader(raft: Raft) -> int:
 
 
 def settle(raft: Raft) -> list[Message]:
-    """Take and sync until nothing is left to do: every message, in the order of sending."""
+    """Take and sync effects until there are none, and return all messages in sending order."""
     messages: list[Message] = []
     while effects := raft.take():
         messages += effects.send_now
@@ -81,10 +82,11 @@ def settle(raft: Raft) -> list[Message]:
 
 
 class Disk:
-    """What a server has on disk, and the writes under way, which a crash loses from some point on."""
+    """A server's simulated disk: the durable state, and the pending writes, of which a crash loses a
+    suffix."""
 
     def __init__(self, trailing_entries: int) -> None:
-        """So many entries stay before a snapshot of the server's own."""
+        """Create an empty disk that keeps `trailing_entries` entries before a local snapshot."""
         self.hard_state = HardState()
         self.snapshot: Snapshot | None = None
         self.entries: list[Entry] = []
@@ -92,7 +94,7 @@ class Disk:
         self._trailing_entries = trailing_entries
 
     def complete(self) -> Effects | Snapshot:
-        """The oldest write is done."""
+        """Make the oldest pending write durable, and return it."""
         write = self.writing.popleft()
         if isinstance(write, Snapshot):
             self.compact(write)
@@ -107,7 +109,7 @@ class Disk:
         return write
 
     def _append(self, entries: tuple[Entry, ...]) -> None:
-        """The first entry cuts the log; what does not reach up to it is out of date."""
+        """Truncate the log at the first entry's index, and append. A log that leaves a gap is discarded."""
         kept = entries[0].index - self.entries[0].index if self.entries else 0
         if not 0 <= kept <= len(self.entries):
             kept = 0
@@ -115,14 +117,14 @@ class Disk:
         self.entries.extend(entries)
 
     def compact(self, snapshot: Snapshot) -> None:
-        """A snapshot of the server's own. The log stays beyond it, and a little before it."""
+        """Store a local snapshot, and drop the entries that it covers except for the trailing ones."""
         if self.snapshot is None or snapshot.index > self.snapshot.index:
             self.snapshot = snapshot
             first = snapshot.index - self._trailing_entries + 1
             self.entries = [entry for entry in self.entries if entry.index >= first]
 
     def crash(self, survivors: int) -> None:
-        """The first `survivors` of the writes under way have happened."""
+        """Complete the first `survivors` pending writes, and lose the rest."""
         for _ in range(survivors):
             self.complete()
         self.writing.clear()

@@ -1,68 +1,68 @@
-"""Raft's promises, watched while the cores of one cluster run: they concern all servers together.
+"""Checks of the Raft invariants that span all servers of one cluster, made while the cores run.
 
 Verifies
 --------
-- Election Safety: one server at most leads a term, in one life of it (Raft section 5.2).
+- Election Safety: at most one server leads a term, and not again after a restart (Raft section 5.2).
 - Leader Append-Only: a leader neither replaces nor drops an entry of its log (5.3).
-- Log Matching: two entries of one index and term are the same, and so is all before them (5.3).
+- Log Matching: two entries with the same index and term are equal, and so are all entries before them (5.3).
 - Leader Completeness: a leader has every entry that was committed in an earlier term (5.4).
-- State Machine Safety: what is committed at an index is the same on every server, what is applied there is
-  what was committed, and nothing is left out (5.4.3).
+- State Machine Safety: all servers commit the same entry at an index, and apply exactly the committed
+  entries, without gaps (5.4.3).
 - Equal States: two servers that have applied the same entries are in the same state.
-- Acknowledged Entries Stay: a server has what a leader counts it for (figure 2: matchIndex).
+- Acknowledged Entries Stay: a server has all entries up to the leader's match index for it (figure 2).
 - Latest Configuration: a server uses the latest configuration in its log, committed or not (thesis 4.1).
-- Monotonic Commit: a server's commit index never goes back while it runs.
-- Stable Vote: nor does its term, and its vote in a term does not change once given.
-- One Vote: whom a server has told others that it votes for in a term, it votes for ever after, also when it
-  has crashed in between (5.2: at most one vote a term, which figure 2 has on stable storage).
-- Answered Terms Stay: nor does a server that has answered a leader ever go back behind that leader's term.
-  From the term on its disk it knows that a lease may rest on it (figure 2; thesis 6.4.1).
-- Linearizable Read: the index given to a read is not before what was committed when it was asked for.
-- Leader Lease: while a lease is valid there is no leader of a later term. Not for a leader that has given up
-  a transfer in its term: the message may still arrive.
-- Lease Reads: a leader with a valid lease has applied what was committed in earlier terms, for that was
-  acknowledged, and reads are answered from what is applied (thesis 6.4).
+- Monotonic Commit: a server's commit index never decreases while it runs.
+- Stable Vote: a server's term never decreases while it runs, and its vote in a term never changes.
+- One Vote: a server sends votes for at most one candidate per term, even across crashes (5.2; figure 2 keeps
+  the vote on stable storage).
+- Answered Terms Stay: a server that has answered a leader never restarts in an earlier term. The term on its
+  disk is how it knows that a lease may depend on it (figure 2; thesis 6.4.1).
+- Linearizable Read: a read's index is at least the commit index at the time of its request.
+- Leader Lease: while a lease is valid, there is no leader of a later term. A leader that abandoned a transfer
+  in its term is exempt, because its TimeoutNow may still arrive.
+- Lease Reads: a leader with a valid lease has applied all entries committed in earlier terms. Those were
+  acknowledged to clients, and lease reads use the applied state (thesis 6.4).
 
 Does not verify
 ---------------
-- That anything happens at all: an idle cluster keeps every promise. Liveness is the simulation's to demand.
-- Messages and disks: what they break is seen in the servers' state, or not at all.
-- What came and went between two observations of a server.
+- Liveness: an idle cluster satisfies every invariant. The simulation checks liveness separately.
+- Messages and disks, except through their effect on the servers' state.
+- Transient states between two observations of a server.
 
 Use
 ---
     invariants = RaftInvariants()
     core = invariants.watching(Raft)(id, config, restored, random, now_ns)
 
-The class that `watching` returns is the core (or a mutant of it) that reports itself: its start, and its
-state at every `take`, which a shell calls after whatever it has done to the core. To observe by hand instead:
+`watching` returns a subclass of the core (or of a mutant) that reports its start, and its state at every
+`take`, which a shell calls after every input. To report manually instead:
 
-    invariants.started(core)               a server began to run, or began to run again
-    invariants.observe(core)               its core was given some input
-    invariants.applied(id, entry)          its state machine was given an entry that was taken
-    invariants.loaded(id, index)           ... was replaced by a snapshot
-    invariants.voted(id, term, candidate)  others are told of its vote
-    invariants.answered(id, term)          a leader is told that it was heard
+    invariants.started(core)               a server started or restarted
+    invariants.observe(core)               its core handled an input
+    invariants.applied(id, entry)          its state machine applied an entry
+    invariants.loaded(id, index)           its state machine loaded a snapshot
+    invariants.voted(id, term, candidate)  it sent its vote
+    invariants.answered(id, term)          it responded to a leader
     invariants.stopped(id)                 it crashed
 
-and in either case, as far as it is known:
+In both cases, also report these if they are available:
 
-    invariants.state(id, index, digest)    the digest of a state, after that entry
-    asked = invariants.committed_index     when a read is asked for; and when it is confirmed:
+    invariants.state(id, index, digest)    the digest of the state after that entry
+    asked = invariants.committed_index     when a read is requested; and when it is confirmed:
     invariants.read(id, asked, index)
 
-Each raises PropertyViolated, which says what, who and where. A shell may catch that with its other errors, so
-the first is also kept, as `violation`. With a `clock` (the time of a server, as its core is told it) leases
-are looked at whenever there is a new leader, and at every observation of an outdated one. Watch a cluster
-from its beginning: a snapshot is taken on trust only while nothing is known to be committed.
+Each call may raise PropertyViolated, which names the invariant, the servers and the index. A shell might
+catch that exception with its other errors, so the first one is also stored in `violation`. Given a `clock`
+that returns each server's local time, leases are checked after every election and at every observation of a
+stale leader. Watch a cluster from its start: a snapshot is trusted only while no entry is known to be
+committed.
 
 Cost
 ----
-Every observation costs a few comparisons, and then O(1) for each entry that is new in the server's log.
-Whole prefixes of logs need not be compared: an entry is known by index and term, and it is remembered with
-the term of the entry before it, which was looked at before. Where two logs have the same index and term they
-are therefore the same up to there, and one comparison tells about everything before. Only a log that was
-rewritten is read anew. Memory grows with the entries seen.
+Every observation costs a few comparisons, and O(1) for each new entry in the server's log. Log prefixes are
+never compared. Each entry is recorded by index and term, with the term of the previous entry, which was
+checked earlier. By induction, one comparison therefore covers the whole prefix. A log is only reread after a
+truncation. Memory grows with the number of entries seen.
 """
 
 from __future__ import annotations
@@ -91,9 +91,9 @@ Core = TypeVar("Core", bound=Raft)
 
 
 class PropertyViolated(AssertionError):
-    """A promise is broken: look at `servers` around `index` in `term`.
+    """A violation of a Raft invariant by `servers`, near `index` in `term`.
 
-    `expected` is what was known before (of the first of two servers), `found` is what contradicts it.
+    `expected` is the value known earlier (from the first of two servers), and `found` contradicts it.
     """
 
     def __init__(
@@ -118,7 +118,7 @@ class PropertyViolated(AssertionError):
 
 @dataclass(slots=True, eq=False)
 class _Server:
-    """A server as it was when it was last looked at."""
+    """A server's state at its last observation."""
 
     core: Raft
     life: int
@@ -128,20 +128,20 @@ class _Server:
     last_index: int
     rewrites: int
     leads_term: int = 0
-    """The term that it leads, 0 if none."""
+    """The term that the server leads, or 0."""
     matches: dict[ServerId, int] = field(default_factory=dict)
-    """As a leader: up to where it counts each other server."""
+    """On a leader, the match index of each other server."""
     configuration: Configuration | None = None
-    """As it was found to be right; None if there may be another."""
+    """The last verified configuration; None if it must be checked again."""
     configuration_entry: Entry | None = None
-    """The last of its kind in the log, None if that is before the log's start."""
+    """The last configuration entry in the log; None if it is compacted."""
     applied_index: int = 0
     hands_over: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class _Known:
-    """An entry, and who had it first."""
+    """An observed log entry, the term of the entry before it, and the first server that had it."""
 
     entry: Entry
     previous_term: int | None
@@ -150,33 +150,33 @@ class _Known:
 
 @dataclass(frozen=True, slots=True)
 class _Committed:
-    """What is at an index for ever."""
+    """The term of the entry that was committed at an index."""
 
     term: int
     server: ServerId
-    """Who was the first to commit it."""
+    """The first server that committed the entry."""
 
 
 class RaftInvariants:
-    """Watches the servers of one cluster."""
+    """A checker of the Raft invariants for the servers of one cluster."""
 
     def __init__(self, clock: Callable[[ServerId], int] | None = None) -> None:
         self.violation: PropertyViolated | None = None
         self.committed_index = 0
         """The last entry that any server has committed."""
         self.leaders: dict[int, ServerId] = {}
-        """By term: who led it."""
+        """The leader of each term."""
         self._clock = clock
         self._servers: dict[ServerId, _Server] = {}
         self._lives: dict[ServerId, int] = {}
         self._leading_lives: dict[int, int] = {}
         self._latest_term = 0
         self._given_up_transfers: set[int] = set()
-        """Terms."""
+        """The terms whose leader abandoned a leadership transfer."""
         self._votes: dict[tuple[ServerId, int], ServerId] = {}
-        """By server and term: whom it has told that it votes for it."""
+        """The candidate for which each (server, term) has sent a vote."""
         self._answered: dict[ServerId, int] = {}
-        """By server: the latest term whose leader it has told that it heard it."""
+        """For each server, the latest term whose leader it has responded to."""
         self._entries: dict[tuple[int, int], _Known] = {}
         self._committed: dict[int, _Committed] = {}
         self._committed_in: list[tuple[int, int]] = []
@@ -185,13 +185,13 @@ class RaftInvariants:
         self._states: dict[int, tuple[object, ServerId]] = {}
 
     def watching(self, core: type[Core]) -> type[Core]:
-        """The same core, which reports itself."""
+        """Return a subclass of `core` that reports to this checker."""
         return cast(type[Core], type(core.__name__, (Watched, core), {"_invariants": self}))
 
     # ---- Reports
 
     def started(self, core: Raft) -> None:
-        """A server runs, with what it found on its disk."""
+        """Record that a server has started, and check the state that it restored."""
         life = self._lives[core.id] = self._lives.get(core.id, 0) + 1
         base_index = core.log.base_index
         if not self.committed_index and core.commit_index:
@@ -222,11 +222,11 @@ class RaftInvariants:
             )
 
     def stopped(self, server: ServerId) -> None:
-        """A server runs no more: it leads nothing, and its next state owes nothing to this one."""
+        """Record that a server has stopped. Its volatile state, including any leadership, is forgotten."""
         self._servers.pop(server, None)
 
     def observe(self, core: Raft) -> None:
-        """A server's core may have changed."""
+        """Check a server's state after its core has handled an input."""
         server = self._servers[core.id]
         log = core.log
         if log.last_index != server.last_index or log.rewrites != server.rewrites:
@@ -243,7 +243,7 @@ class RaftInvariants:
             server.leads_term = 0
 
     def applied(self, server: ServerId, entry: Entry) -> None:
-        """A server's state machine was given `entry`."""
+        """Check that `entry`, which the server applies, is the next committed entry."""
         watched = self._servers[server]
         if entry.index != watched.applied_index + 1:
             raise self._violated(
@@ -269,11 +269,11 @@ class RaftInvariants:
             )
 
     def loaded(self, server: ServerId, index: int) -> None:
-        """A server's state machine was replaced by a snapshot at `index`."""
+        """Record that a server's state machine has loaded a snapshot at `index`."""
         self._servers[server].applied_index = index
 
     def voted(self, server: ServerId, term: int, candidate: ServerId) -> None:
-        """A server's vote is on its way to others."""
+        """Record that a server has sent a vote, and check that it has sent no other in `term`."""
         known = self._votes.setdefault((server, term), candidate)
         if known != candidate:
             raise self._violated(
@@ -286,11 +286,12 @@ class RaftInvariants:
             )
 
     def answered(self, server: ServerId, term: int) -> None:
-        """A server's answer, on which a lease may rest, is on its way to the leader of `term`."""
+        """Record that a server has sent the leader of `term` a response that can renew its lease."""
         self._answered[server] = max(term, self._answered.get(server, 0))
 
     def state(self, server: ServerId, index: int, digest: object) -> None:
-        """A server's state after the entry at `index` has this digest."""
+        """Check that a server's state `digest` after the entry at `index` equals that of the other
+        servers."""
         known, first = self._states.setdefault(index, (digest, server))
         if known != digest:
             raise self._violated(
@@ -303,7 +304,7 @@ class RaftInvariants:
             )
 
     def read(self, server: ServerId, asked: int, index: int) -> None:
-        """A read may be answered as of `index`; `asked` is what was committed when it was asked for."""
+        """Check that a read's `index` is at least `asked`, the commit index when the read was requested."""
         if index < asked:
             raise self._violated(
                 "Linearizable Read",
@@ -356,7 +357,8 @@ class RaftInvariants:
                 server.configuration = None
 
     def _check_acknowledged(self, core: Raft) -> None:
-        """A log that was rewritten, or lost something in a crash, is still as long as it was said to be."""
+        """Check that a server's log still has the entries that it acknowledged, after a truncation or
+        crash."""
         for other in self._servers.values():
             if other.leads_term:
                 progress = other.core.progress.get(core.id)
@@ -364,9 +366,9 @@ class RaftInvariants:
                     self._check_match(other.core, progress, core)
 
     def _check_match(self, leader: Raft, progress: Progress, core: Raft) -> None:
-        """A server has what a leader counts it for.
+        """Check that `core` has the entry at `leader`'s match index for it.
 
-        A leader of an earlier term may remember what is void: a later one replaced it.
+        A leader of an earlier term is exempt, because a later leader may have replaced that entry.
         """
         index = progress.match_index
         if leader.term < core.term or index <= core.log.base_index:
@@ -435,7 +437,7 @@ class RaftInvariants:
             )
 
     def _commit(self, core: Raft) -> None:
-        """A server is the first to commit some entries."""
+        """Record the entries that this server is the first to commit."""
         first, last = self.committed_index + 1, core.commit_index
         if first <= core.log.base_index:
             raise self._violated(
@@ -457,7 +459,7 @@ class RaftInvariants:
             self._committed_in.pop()
         self._committed_in.append((core.term, last))
         if core.term < self._latest_term:
-            # A message was late; but the quorum was there before the later leader was elected.
+            # The acknowledgement was delayed, but its quorum existed before the later leader was elected.
             for other in self._servers.values():
                 if other.leads_term > core.term:
                     self._check_complete(other.core, last)
@@ -521,13 +523,13 @@ class RaftInvariants:
                     self._check_lease(other.core)
 
     def _committed_before(self, term: int) -> int:
-        """The last entry that was committed by a leader of an earlier term, 0 if none."""
+        """Return the last index committed by a leader of a term before `term`, or 0."""
         return next((last for committed_in, last in reversed(self._committed_in) if committed_in < term), 0)
 
     def _check_complete(self, core: Raft, index: int) -> None:
-        """A leader has what is committed at `index`; by Log Matching that tells about all before it.
+        """Check that a leader has the entry committed at `index`, and so by Log Matching all earlier ones.
 
-        What a leader of a later term has committed since, it need not have: it may have been asleep.
+        It need not have entries that a leader of a later term committed, because it may have been paused.
         """
         committed = self._committed[index]
         if index <= core.log.base_index:
@@ -547,7 +549,7 @@ class RaftInvariants:
             )
 
     def _check_lease(self, core: Raft) -> None:
-        """An outdated leader's lease has run out."""
+        """Check that the lease of a stale leader has expired."""
         if self._clock is None or core.term in self._given_up_transfers:
             return
         if core.lease_is_valid(self._clock(core.id)):
@@ -563,7 +565,8 @@ class RaftInvariants:
             )
 
     def _check_lease_reads(self, core: Raft) -> None:
-        """As of the core's last input: what is true later, needs no look at a clock."""
+        """Check Lease Reads at the time of the core's last input. A lease that is invalid then stays
+        invalid."""
         inherited = self._committed_before(core.term)
         if core.applied_index < inherited and core.lease_is_valid(core._now_ns):
             raise self._violated(
@@ -584,14 +587,14 @@ class RaftInvariants:
 
 
 class Watched(Raft):
-    """What `RaftInvariants.watching` adds to a core."""
+    """The mixin with which a Raft core reports to `RaftInvariants`."""
 
     _invariants: RaftInvariants
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._to_send: deque[tuple[int, Message]] = deque()
-        """(batch that has to be on disk first, message)."""
+        """The (batch, message) pairs that wait for their batch to be synced."""
         self._invariants.started(self)
 
     def take(self) -> Effects:
@@ -614,7 +617,7 @@ class Watched(Raft):
             self._sent(self._to_send.popleft()[1])
 
     def _sent(self, message: Message) -> None:
-        """Others may know of it from now on: what it promises binds the server's next life, too."""
+        """Report a message as sent. Its vote or term binds the server from now on, even after a restart."""
         if isinstance(message, AppendReply):
             if message.sent_ns is not None:
                 self._invariants.answered(self.id, message.term)

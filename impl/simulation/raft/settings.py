@@ -1,12 +1,12 @@
-"""What decides a simulated run, besides its seed: the cluster, its faults, its clients; and mixtures of them.
+"""The settings of a simulated Raft run (cluster, faults and client load), and random mixtures of them.
 
-Messages are lost, duplicated, delayed and so reordered; links are cut in windows of time, in either or both
-directions. Servers are paused, and lose power: at random times, soon after they were elected, and exactly
-between a write and its sync, between the sync and what it allows to be sent, or just after that. State
-machines lag, snapshots are made, members come and go, leaders hand over, clocks run at different speeds.
+Messages are lost, duplicated, delayed and therefore reordered. Links are cut for a while, in one direction or
+both. Servers are paused. They lose power at random times, soon after being elected, and at crash points:
+before a sync, after the sync, or after sending the messages that waited for it. State machines lag, snapshots
+are taken, the membership changes, leadership is transferred, and clocks drift.
 
-All of this Raft promises to survive, if the clocks' difference stays within the lease's margin, and if what
-was synced is kept.
+Raft must tolerate all of this, provided that clock drift stays within the lease's margin and that synced data
+is kept.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import Literal
 from splitbrain.impl.raft.types import MILLISECOND_NS, Config
 
 RecordKind = Literal["vote", "term", "entries", "snapshot"]
-"""What a write is about. A `vote` is one for another server; a candidate's own goes with its `term`."""
+"""The content of a write. A `vote` is for another server; a candidate's own vote is part of its `term`."""
 
 
 Moment = Literal["written", "synced", "sent"]
@@ -26,10 +26,11 @@ Moment = Literal["written", "synced", "sent"]
 
 @dataclass(frozen=True, slots=True)
 class PowerCut:
-    """Power fails while a record of this kind is written, with this probability for each.
+    """A crash point: each write of a `record` cuts the power at the step `when` with this probability.
 
-    `written`: it has gone to the disk, and the sync has just begun, or is all but done; it is lost, and so
-    may be some before it. `synced`: it is safe, but nobody was told. `sent`: what waited for it was sent.
+    - `written`: before the sync completes. The write is lost, and earlier unsynced writes may be too.
+    - `synced`: the write is durable, but the messages that waited for it have not been sent.
+    - `sent`: those messages have just been sent.
     """
 
     record: RecordKind
@@ -39,7 +40,7 @@ class PowerCut:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Faults:
-    """How often what goes wrong: probabilities, and mean intervals in nanoseconds (0: never)."""
+    """The fault rates of a run: probabilities, and mean intervals in nanoseconds (0 means never)."""
 
     loss: float = 0.0
     duplication: float = 0.0
@@ -49,29 +50,29 @@ class Faults:
     """The probability that a message takes up to a hundred times as long."""
     sync_ns_max: int = 2 * MILLISECOND_NS
     apply_ns_max: int = 0
-    """How long the state machine may take for what is committed at a time."""
+    """The maximum time that the state machine takes to apply one batch."""
     partitions: int = 0
-    """How many windows of time in a run in which links are cut."""
+    """The number of network partitions in a run."""
     crash_interval_ns: int = 0
     leader_life_ns_max: int = 0
-    """How long a new leader may lead before it loses power, or is cut off for a while."""
+    """The maximum time before a new leader loses power or is temporarily partitioned."""
     power_cuts: tuple[PowerCut, ...] = ()
     pause_interval_ns: int = 0
     membership_interval_ns: int = 0
     membership_at_election: float = 0.0
-    """The probability that a new leader is asked for a change of members at once."""
+    """The probability that a new leader immediately receives a membership change."""
     transfer_interval_ns: int = 0
     snapshot_interval_ns: int = 0
     clock_ppm_max: int = 0
-    """How much faster or slower than the true time each clock may run."""
+    """The maximum drift of each clock, in parts per million."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Load:
-    """What clients ask for: mean intervals in nanoseconds."""
+    """The client load: mean intervals between requests, in nanoseconds."""
 
     proposal_interval_ns: int = 3 * MILLISECOND_NS
-    """A fourth of the proposals are bursts of nine."""
+    """The mean interval between proposals. A quarter of them are bursts of nine commands."""
     read_interval_ns: int = 7 * MILLISECOND_NS
 
 
@@ -87,23 +88,23 @@ HASTY = Config(
     snapshot_chunk_bytes=7,
     trailing_entries=5,
 )
-"""Short timeouts and small limits, so that every limit is met."""
+"""A configuration with short timeouts and small limits, so that short runs reach every limit."""
 
 CLOCK_PPM_MAX = 300_000
-"""What `HASTY` has margin for: a lease of 50 ms must end before an election timeout of 100 ms on any other
-clock, so that the quotient of two rates must stay below 2."""
+"""The largest clock drift that `HASTY` tolerates. A lease of 50 ms must end before an election timeout of 100
+ms on any other clock, so the ratio of two clock rates must stay below 2."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Setting:
-    """All that decides a run, but for its seed and the classes under test."""
+    """The parameters of a run, other than its seed and the classes under test."""
 
     servers: int = 5
-    """Voters from the start."""
+    """The number of initial voters."""
     nonvoters: int = 0
-    """Non-voters from the start."""
+    """The number of initial non-voters."""
     spares: int = 0
-    """Empty servers, which may become members."""
+    """The number of empty servers that membership changes may add."""
     config: Config = HASTY
     faults: Faults = Faults()
     load: Load = Load()
@@ -114,15 +115,15 @@ FOCUSES: tuple[Focus, ...] = ("elections", "commits", "snapshots", "members", "l
 
 
 def swarm(random: Random, focus: Focus | None = None) -> Setting:
-    """A mixture of faults: each kind is off, rare or common, whatever the others are.
+    """Draw a setting in which each kind of fault is independently off, rare or common (swarm testing).
 
-    With a focus, those that concern it are common. For `HASTY` timing, and runs of about two seconds.
+    Faults related to `focus` are more likely to be on. The rates suit `HASTY` and runs of about two seconds.
     """
     focus = focus or random.choice(FOCUSES)
     votes, logs, snapshots, members, leases = (focus == each for each in FOCUSES)
 
     def maybe(*values: float, common: bool = False) -> float:
-        """One of them, from rare to common, or nothing."""
+        """Return one of `values` at random, or 0. With `common`, 0 is less likely."""
         return random.choice(values) if random.random() < (0.8 if common else 0.25) else 0
 
     def interval(*milliseconds: int, common: bool = False) -> int:

@@ -1,16 +1,16 @@
 """A cluster in virtual time with clients that propose and read, and with faults at random times.
 
     simulation = Simulation(seed, swarm(Random(seed)))
-    simulation.run(2000 * MILLISECOND_NS)           safety: PropertyViolated at the first broken promise
-    simulation.converge(5000 * MILLISECOND_NS)      then liveness
+    simulation.run(2000 * MILLISECOND_NS)           checks safety; raises PropertyViolated
+    simulation.converge(5000 * MILLISECOND_NS)      then checks liveness
 
-`settings` says what can go wrong, and `invariants` what must not.
+`settings` describes the faults, and `invariants` the properties that are checked.
 
 Does not verify
 ---------------
-- The shell: that effects are carried out in the order they demand. Here they are.
-- Clocks that diverge more than the lease's margin, disks that lie about `sync`, forged messages: Raft
-  promises nothing then.
+- That the real shell carries out effects in the required order. The simulated shell always does.
+- Clock drift beyond the lease's margin, disks that lose synced data, and forged messages. Raft guarantees
+  nothing in these cases.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from splitbrain.impl.simulation.raft.cluster import Checksum, Cluster, Machine, 
 from splitbrain.impl.simulation.raft.settings import Setting
 
 BACKLOG_MAX = 100
-"""Clients wait while a leader has more than so many entries that are not committed."""
+"""Clients stop proposing while a leader has more than this many uncommitted entries."""
 
 
 class Simulation(Cluster):
@@ -55,7 +55,7 @@ class Simulation(Cluster):
         self._requests = 0
 
     def run(self, duration_ns: int) -> None:
-        """Clients propose and read, and faults happen, for so long."""
+        """Run clients and inject faults for `duration_ns`."""
         faults, load = self.faults, self._load
         for interval_ns, action in (
             (load.proposal_interval_ns, self._propose),
@@ -78,7 +78,10 @@ class Simulation(Cluster):
         self.advance(duration_ns)
 
     def _repeat(self, interval_ns: int, end_ns: int, action: Callable[[Random], None]) -> None:
-        """Do it at random times until the end, with randomness of its own."""
+        """Schedule `action` at random intervals until `end_ns`.
+
+        The action's name seeds its random generator, so renaming an action changes the runs of all seeds.
+        """
 
         def again(random: Random) -> None:
             if self.now_ns < end_ns:
@@ -92,7 +95,7 @@ class Simulation(Cluster):
         plan()
 
     def _some_leader(self, random: Random) -> tuple[SimulatedServer, Raft] | None:
-        """Somebody who believes to be leader: not always the true one."""
+        """Return a random server that considers itself leader and may be stale, or None if there is none."""
         leaders = self.leaders()
         return leaders[int(random.random() * len(leaders))] if leaders else None
 
@@ -130,7 +133,7 @@ class Simulation(Cluster):
     # ---- Faults of servers
 
     def elected(self, server: SimulatedServer, core: Raft) -> None:
-        """Leaders die young, or change the world at once."""
+        """Schedule an early failure of the new leader, and possibly change the membership at once."""
         faults, random = self.faults, self._fates
         if faults.leader_life_ns_max:
             life_ns = int(random.random() * faults.leader_life_ns_max)
@@ -139,7 +142,7 @@ class Simulation(Cluster):
             self._change_members_at(server, core, random)
 
     def _depose(self, server: SimulatedServer, life: int) -> None:
-        """End a leader's time: it loses power, or nobody hears it, or it is cut off altogether."""
+        """Cut a leader's power, its outgoing links, or all its links."""
         if server.core is None or server.life != life or server.core.role is not Role.LEADER:
             return
         self.reached["leaders deposed"] += 1
@@ -155,7 +158,7 @@ class Simulation(Cluster):
         self.at(self.now_ns + duration_ns, _call, self.mend, links)
 
     def _crash_some(self, random: Random) -> None:
-        """The leader, one server, two, or all: the power of the whole site."""
+        """Cut the power of the leader, of one or two random servers, or of all servers."""
         count = random.choice((1, 1, 1, 2, len(self.servers)))
         servers = random.sample(list(self.servers.values()), count)
         leader = self._some_leader(random)
@@ -170,10 +173,7 @@ class Simulation(Cluster):
                 self.restart_later(server, down_ns)
 
     def _pause_one(self, random: Random) -> None:
-        """Stop a process for a while, of the leader or another.
-
-        A client's read is the first thing it meets afterwards.
-        """
+        """Pause the leader or a random server. Its first input after resuming is a client's read."""
         leader = self._some_leader(random) if random.random() < 0.5 else None
         server, core = leader or random.choice(self.live() or [(None, None)])
         duration_ns = int(random.random() * 6 * self.config.heartbeat_timeout_ns)
@@ -205,7 +205,7 @@ class Simulation(Cluster):
     def _heal(self, random: Random) -> None:
         self.heal()
 
-    # ---- What operators do
+    # ---- Operator actions
 
     def _change_membership(self, random: Random) -> None:
         leader = self._some_leader(random)
@@ -213,7 +213,7 @@ class Simulation(Cluster):
             self._change_members_at(*leader, random)
 
     def _change_members_at(self, server: SimulatedServer, core: Raft, random: Random) -> None:
-        """Ask a leader for some change."""
+        """Propose a random membership change to a leader."""
         name = random.choice(list(self.servers))
         address = address_of(name)
         choices: list[ConfigurationChange] = [AddVoter(name, address), AddNonvoter(name, address)]
@@ -238,7 +238,7 @@ class Simulation(Cluster):
             self.pump(server, core)
 
     def _snapshot_one(self, random: Random) -> None:
-        """A server makes a snapshot of its own, unless a newer one is on its way to its disk."""
+        """Make a random server take a snapshot, unless it has or is writing one that is as recent."""
         live = self.live()
         if not live:
             return
