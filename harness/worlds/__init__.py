@@ -1,10 +1,15 @@
-"""Where nodes live: one `Cluster` interface, several worlds.
+"""The interface between the harness and the environments in which nodes run.
+
+A `World` is one such environment: network namespaces, Docker, SSH hosts or the simulator. It opens a
+`Cluster`, through which the harness starts processes, connects clients and injects faults. The other
+protocols in this module are optional features of worlds and clusters.
 
 Rules
 -----
-1. A world says what it can do (`capabilities`); asking for more is an error, never silence.
-2. Closing a cluster leaves nothing: no process, interface, namespace, mount or rule.
-3. A process that ends without the harness having asked is a crash, and is reported through `exits`.
+1. A world declares the faults and features that it supports (`capabilities`). Requesting any other raises
+   an error; it is never ignored.
+2. Closing a cluster leaves nothing behind: no process, interface, namespace, mount or firewall rule.
+3. A process that exits without a request from the harness has crashed, and is reported through `exits`.
 4. A fault that could not be injected raises `InjectionError`.
 """
 
@@ -25,12 +30,12 @@ from splitbrain.harness.worlds.skew import RIGHT as RIGHT
 from splitbrain.harness.worlds.skew import Skew as Skew
 
 if TYPE_CHECKING:
-    import asyncio  # which the init of every node would have to import, too
+    import asyncio  # not imported at run time, because every node's init imports this module
 
 _Result = TypeVar("_Result")
 
 Link = tuple[str, str]
-"""A directed pair of nodes: what the first sends, the second may not receive."""
+"""A directed link between two nodes: (sender, receiver)."""
 
 CAPABILITIES: Mapping[str, str] = {
     "commands": "run commands on a node, and processes with children",
@@ -65,40 +70,42 @@ CAPABILITIES: Mapping[str, str] = {
     "rotten disk": "change what a node's disk holds",
     "misdirected disk": "write a sector to the wrong place on a node's disk",
 }
-"""Every capability there is, and what it means."""
+"""Every capability that a world can declare, with its description."""
 
 DEFAULT_PACKAGES = ("httptools", "msgpack", "msgspec", "sortedcontainers", "uvicorn", "uvloop")
 """The Python packages that `Cluster.python` can import if the system declares none of its own."""
 
 
 class SetupError(Exception):
-    """The run cannot start: something is missing on this machine, or a system did not come up.
+    """An error that prevents a run from starting, such as a missing program or a system that did not come up.
 
-    The message says what to do.
+    The message includes the remedy.
     """
 
 
 class InjectionError(Exception):
-    """A fault could not be injected (or healed): the run's verdict would be about something else."""
+    """A failure to inject or heal a fault. The run did not test what it was meant to test."""
 
 
 class WorldError(BaseException):
-    """The program under test cannot run in this world, or never comes to an end: the message says where.
+    """An error raised when the program under test cannot run in this world, or loops forever.
 
-    No `Exception`, lest the program takes it for an error of its own and goes on.
+    The message gives the location. The class derives from BaseException so that the program's own
+    `except Exception` cannot swallow it.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class Completed:
-    """What a command did."""
+    """The exit code and output of a command that `Cluster.run` ran. `returncode` is -N after signal N."""
 
     returncode: int
     stdout: bytes
     stderr: bytes
 
     def check(self) -> Completed:
-        """Itself, if it succeeded. SetupError, with its words, if it did not."""
+        """Return self if the command succeeded. Otherwise raise SetupError with its exit status and
+        output."""
         if self.returncode:
             said = (self.stderr or self.stdout).decode(errors="replace").strip()
             raise SetupError(f"exit status {self.returncode}: {said}")
@@ -107,228 +114,275 @@ class Completed:
 
 @dataclass(frozen=True, slots=True)
 class Exit:
-    """A node's process ended."""
+    """A record of the exit of a node's process."""
 
     node: str
     status: str
-    """In words: "exit status 1" or "killed by SIGSEGV"."""
+    """How the process exited, such as "exit status 1" or "killed by SIGSEGV"."""
     expected: bool
-    """Whether the harness had asked for it (kill, stop)."""
+    """Whether the harness caused the exit, for example with `Cluster.kill` or `Cluster.stop`."""
     lost: bool = False
-    """Whether the node itself is gone, and nobody knows about the process."""
+    """Whether the harness lost contact with the node, so that the state of the process is unknown."""
 
 
 DiskCondition = Literal["ordinary", "slow", "full", "failing", "read-only"]
 
 CrashStep = Literal["written", "synced", "sent"]
-"""written: the kernel has the bytes, and may lose them · synced: they are safe, and nobody knows it yet ·
-sent: the process knows it, and has done what it does at once, as sending what waited for it."""
+"""The step of persisting a record at which a crash point cuts the power.
+
+- "written": the kernel has the bytes, but may still lose them.
+- "synced": the bytes are durable, but the sync has not returned to the process.
+- "sent": the sync has returned, and the process has sent the messages that waited for it.
+"""
 
 
 class Cluster(Protocol):
-    """The nodes of one run. Every world implements it; `harness.worlds.conformance` tests that it does."""
+    """The nodes of one run, with the operations to control them and to inject faults.
+
+    Each node has an address, a home directory, a log, and at most one main process, which `start` starts.
+    A system adapter typically uses a cluster like this:
+
+        await cluster.write(node, "server.conf", f"bind {cluster.address(node)}".encode())
+        await cluster.start(node, ["server", f"{cluster.home(node)}/server.conf"], env={})
+
+    A fault method raises InjectionError if `capabilities` lacks the fault. Every world implements this
+    protocol, and `harness.worlds.conformance` tests an implementation.
+    """
 
     nodes: tuple[str, ...]
-    """Names: n1, n2, ..."""
+    """The node names: n1, n2, ..."""
     capabilities: frozenset[str]
+    """The keys of `CAPABILITIES` that this cluster supports."""
     exits: list[Exit]
-    """Every end of a node's process so far, in order."""
+    """Every exit of a node's process so far, oldest first."""
 
     def address(self, node: str) -> str:
-        """The node's IPv4 address in the cluster's own network: for the system's configuration, and for
-        programs and clients inside. From the harness's process it leads elsewhere."""
+        """Return the node's IPv4 address in the cluster's network.
+
+        Use it in the system's configuration and in programs that run inside the cluster. The harness's own
+        process cannot reach the node at this address; it must use `connect` or `client`.
+        """
         ...
 
     def home(self, node: str) -> str:
-        """The path, on the node, of the node's own folder. What is under it survives a kill; `data` is there
-        from the beginning."""
+        """Return the path of the node's home directory, as seen on the node.
+
+        Its contents survive a kill. It has a subdirectory `data` from the start, to which disk faults apply.
+        """
         ...
 
     def python(self, node: str) -> Sequence[str]:
-        """The command that runs Python on the node, with splitbrain and the system's `packages`."""
+        """Return the command that runs Python on the node, with splitbrain and the system's `packages`."""
         ...
 
     async def write(self, node: str, name: str, data: bytes) -> None:
-        """Write a file under the node's home, whether or not the node's process runs."""
+        """Write `data` to the file `name` in the node's home directory. The node's process need not be
+        running."""
         ...
 
     async def read(self, node: str, name: str) -> bytes:
-        """A file under the node's home. FileNotFoundError if there is none."""
+        """Return the contents of the file `name` in the node's home directory.
+
+        Raises FileNotFoundError if the file does not exist.
+        """
         ...
 
     def log(self, node: str) -> Path:
-        """What the node's processes have said so far: a file on the harness's machine, which grows.
+        """Return the path, on the harness's machine, of the file that collects the output of the node's
+        process.
 
-        All of it is there once a process's end is told; what a running one says may have a way to go."""
+        A process's output is complete by the time its exit is reported. Until then the file may lag behind.
+        """
         ...
 
     async def start(
         self, node: str, argv: Sequence[str], env: Mapping[str, str], user: str | None = None
     ) -> None:
-        """Start the node's process (one per node), with `env` on top of the harness's environment.
+        """Start the node's main process, with `env` added to the harness's environment.
 
-        Its output goes to the end of the node's log. SetupError if there is no such program, or one runs.
-        What a former process left running on the node is killed first. `user`: who runs it, and owns the
-        node's home from then on; root if nobody is named, as far as the world has one.
+        Anything that an earlier process left running on the node is killed first. Output is appended to the
+        node's log. If `user` is given, the process runs as that user, who also becomes the owner of the home
+        directory. The default is root, in worlds that have users.
+
+        Raises SetupError if the program does not exist, or if the node's process is already running.
         """
         ...
 
     async def stop(self, node: str, timeout: float = 10.0) -> None:
-        """SIGTERM, and SIGKILL if it is still there after `timeout` seconds; then `kill` what it left."""
+        """Send SIGTERM to the node's process and wait up to `timeout` seconds, then `kill` whatever
+        remains."""
         ...
 
     async def kill(self, node: str) -> None:
-        """SIGKILL the node's process and all its children; returns once they are gone.
+        """Send SIGKILL to the node's process and all its descendants, and wait until they have exited.
 
-        Nothing there: no-op.
+        Does nothing if no process is running.
         """
         ...
 
     async def pause(self, node: str) -> None:
-        """SIGSTOP the node's process and all its children; returns once they stand still.
+        """Send SIGSTOP to the node's process and all its descendants, and wait until they have stopped.
 
-        InjectionError if the node's process is not running.
+        Raises InjectionError if the node's process is not running.
         """
         ...
 
     async def resume(self, node: str) -> None:
-        """SIGCONT all that is paused on the node. Nothing paused: no-op."""
+        """Send SIGCONT to all paused processes on the node, if there are any."""
         ...
 
     def running(self, node: str) -> bool:
-        """Whether the node's process is there (paused counts)."""
+        """Return whether the node's process exists. A paused process counts as running."""
         ...
 
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
     ) -> Completed:
-        """Run a command on the node to its end, whether or not the node's process is there.
+        """Run a command on the node and wait for it to exit. The node's process need not be running.
 
-        SetupError if there is no such program; TimeoutError after killing it. `kill` kills it too.
+        Raises SetupError if the program does not exist. After `timeout` seconds, kills the command and raises
+        TimeoutError. `kill` also kills running commands.
         """
         ...
 
     async def cut(self, links: Iterable[Link]) -> None:
-        """Make exactly these directed links drop everything, atomically; all others are whole again."""
+        """Drop all packets on the given directed links, and heal all other links, in one atomic step.
+
+        `cut([("n1", "n2")])` blocks one direction only, and `cut([])` heals the network.
+        """
         ...
 
     async def power_off(self, node: str) -> None:
-        """Everything on the node stops dead; what it had not synced is lost or torn. `start` brings it back.
+        """Cut the node's power: all its processes die at once, and unsynced writes are lost or torn.
 
-        Nothing there: no-op.
+        `start` powers the node on again. Does nothing if the node is already down.
         """
         ...
 
     async def set_trap(
         self, node: str, step: CrashStep, record: str, sprung: Callable[[], None] | None = None
     ) -> None:
-        """Cut the node's power at the next such step of writing such a record ("any", or the system's).
+        """Set a crash point: cut the node's power when it next reaches `step` in persisting a `record`.
 
-        Calls `sprung` once it has. A trap goes with the process that it was set for.
+        `record` is a kind of record that the system defines, or "any". `sprung` is called after the power
+        was cut. The crash point is removed when the node's current process exits.
         """
         ...
 
     async def clear_traps(self, node: str) -> None: ...
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
-        """Shape exactly these directed links; all others are ordinary again.
+        """Apply the given `Shape` (loss, delay, ...) to each directed link, and unshape all other links.
 
-        InjectionError for what the world cannot do of it (`Shape.needs`).
+        Raises InjectionError if the cluster lacks a capability that a shape requires (`Shape.needs`).
         """
         ...
 
     async def reset(self, links: Iterable[Link]) -> int:
-        """Reset the streams that stand between these pairs of nodes: both ends are told at once that theirs
-        is gone. How many there were; new ones open as ever."""
+        """Reset the established TCP connections between the given pairs of nodes, and return their number.
+
+        Both ends notice the reset at once. New connections are not affected.
+        """
         ...
 
     async def starve(self, node: str, scarcity: Scarcity) -> None:
-        """The processes that run on the node have so little from now on. `PLENTY`: as much as ever."""
+        """Apply resource limits to the processes that are running on the node. `PLENTY` removes the
+        limits."""
         ...
 
     async def set_clock(self, node: str, skew: Skew) -> None:
-        """The clocks of all processes on the node are so wrong, also of those that start later."""
+        """Skew the clocks of all processes on the node, including future ones. `RIGHT` removes the skew."""
         ...
 
     async def read_clock(self, node: str) -> float | None:
-        """How many seconds the wall clock is off, as the node's process has it, against the harness's own.
+        """Return how many seconds the wall clock of the node's process is ahead of the harness's.
 
-        None if no process runs there, or it is paused.
+        Returns None if the process is not running or is paused.
         """
         ...
 
     async def wipe(self, node: str) -> None:
-        """Empty the folder `data` under the node's home: the disk was lost. The node's process does not
-        run."""
+        """Empty the node's `data` directory, as if its disk was lost. The node's process must not be
+        running."""
         ...
 
     async def exchange(self, node: str, other: str) -> None:
-        """Each has the other's folder `data` now: the disks were moved. Neither node's process runs."""
+        """Swap the `data` directories of two nodes, as if their disks were swapped. Both must be stopped."""
         ...
 
     async def set_disk(self, node: str, condition: DiskCondition) -> None:
-        """The node's disk is so from now on."""
+        """Make the node's disk slow, full, failing or read-only. "ordinary" restores it."""
         ...
 
     async def has_written(self, node: str) -> bool:
-        """Whether any process on the node has written to its disk so far, the folder `data` under its home:
-        nothing else is lost or harmed with it. True where the world cannot tell."""
+        """Return whether any process on the node has written to the `data` directory, or True if unknown.
+
+        Disk faults affect only that directory, so they have no effect on a system that writes elsewhere.
+        """
         ...
 
     async def rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
-        """Damage such a record that the node has safe on its disk; in words what, None if there is none.
+        """Corrupt a durable record of the kind `record` on the node's disk.
 
-        `files`: patterns of what has such records under `data`, for worlds that do not know by themselves.
+        Returns a description of the damage, or None if there is no such record. `files` has glob patterns,
+        relative to `data`, for worlds that do not know which files hold such records.
         """
         ...
 
     async def misdirect(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
-        """Of what the node has safe of such records, a sector is found where another was, and not in its own
-        place; in words which, None if there is not enough."""
+        """Simulate a misdirected write: one sector of durable records overwrites another, and leaves its own
+        place.
+
+        Returns a description of the damage, or None if there is too little data. `record` and `files` select
+        the data, as for `rot`.
+        """
         ...
 
     async def connect(
         self, factory: Callable[[], asyncio.Protocol], node: str, port: int
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
-        """Open a client's stream to the node, over a network that no fault touches.
+        """Open a TCP connection from the harness to a port of the node. Network faults do not affect it.
 
-        OSError if the node refuses (ConnectionRefusedError: nothing listens); no timeout of its own.
+        Like `loop.create_connection`, returns the transport and the protocol that `factory` created. Raises
+        OSError if connecting fails, and ConnectionRefusedError if nothing listens. There is no timeout.
         """
         ...
 
     async def client(self, factory: Callable[..., Any], *arguments: Any, at: str | None = None) -> Any:
-        """`factory(*arguments)`, made and kept inside the cluster's network, where every client library
-        works as it is: `address` leads to the nodes there, and so do the addresses that the system tells.
+        """Create the client `factory(*arguments)` inside the cluster's network, and return a proxy for it.
 
-        The client stands on a side that no fault touches, or `at` a node, behind its links. Returned is a
-        stand-in: each of its public methods is awaited, whether or not the client's own is a coroutine.
-        `factory` is a class or function that can be imported; arguments and results travel as data. What the
-        client raises of Refused and Indeterminate arrives as such, anything else as `ClientError`.
+        Use this for client libraries that open their own sockets. Inside the network, both `address` and the
+        addresses that the system advertises are reachable. Network faults do not affect the client, unless
+        `at` names a node, whose links the client then shares.
+
+        Every public method of the proxy is a coroutine function, even if the client's method blocks.
+        `factory` must be an importable class or function, and arguments and results must be picklable. The
+        client's Refused and Indeterminate exceptions propagate; any other exception becomes `ClientError`.
         """
         ...
 
     def on_exit(self, callback: Callable[[Exit], None]) -> None:
-        """Call back, in the event loop, at every process end from now on, as `exits` grows."""
+        """Register a callback that runs on the event loop for every `Exit` that is added to `exits`."""
         ...
 
     def on_violation(self, callback: Callable[[str], None]) -> None:
-        """Call back, with words for it, when the world itself sees a promise broken (simulators look inside).
+        """Register a callback that gets a description when the world itself detects a violated invariant.
 
-        Nothing moves after the first: the processes stand still.
+        Only the simulator can detect one. After the first violation, it freezes all processes.
         """
         ...
 
     async def close(self) -> None:
-        """Kill everything and take the world down. Idempotent."""
+        """Kill all processes and release everything that the cluster created. Idempotent."""
         ...
 
 
 @runtime_checkable
 class Enterable(Protocol):
-    """A cluster whose nodes a person can enter from this machine."""
+    """A cluster on whose nodes the user can open a shell."""
 
     def enter(self, node: str) -> str:
-        """A command line that opens a shell on the node; another program in place of `sh` runs as well."""
+        """Return a command line that opens a shell on the node. Any program can replace its final `sh`."""
         ...
 
 
@@ -337,7 +391,7 @@ class Probed(Protocol):
     """A cluster whose links and processes can be observed, to verify faults (`harness.run.audit`)."""
 
     async def send_probes(self, token: str, links: Iterable[Link], count: int) -> None:
-        """Send so many datagrams over each link. Raises InjectionError if the nodes cannot."""
+        """Send `count` datagrams, marked with `token`, over each link. Raises InjectionError on failure."""
         ...
 
     async def receive_probes(self, token: str) -> Mapping[Link, int]:
@@ -345,29 +399,32 @@ class Probed(Protocol):
         ...
 
     async def is_paused(self, node: str) -> bool | None:
-        """Whether the node's process stands still; None if that cannot be told."""
+        """Return whether the node's process is stopped, or None if that cannot be determined."""
         ...
 
 
 @runtime_checkable
 class Adopted(Protocol):
-    """A cluster that somebody else has made, with the system running on it.
+    """A cluster of existing nodes on which the system was already running before the run.
 
-    Nothing is installed, started or formed there, and `start` starts nothing. In the end it is left as it was
-    found.
+    The harness does not install, start or bootstrap the system, and `start` does nothing. Closing the cluster
+    restores the nodes to the state in which they were found.
     """
 
     run_name: str
-    """No other run has it."""
+    """A name that is unique to this run."""
 
     async def start_again(self, node: str) -> None:
-        """Start what ran on the node, as it was started before. No-op if it runs. SetupError if it cannot."""
+        """Restart the node with its original command, unless it is running. Raises SetupError on failure."""
         ...
 
 
 class Limited:
-    """For clusters: what a world cannot do says so, where somebody asks for it all the same. And nodes have
-    this machine's Python, unless the world says otherwise."""
+    """A base class for clusters that support only some capabilities.
+
+    Each optional fault method raises InjectionError until a subclass overrides it. `wipe` and `exchange` are
+    implemented with shell commands, and `python` returns the harness's own interpreter.
+    """
 
     def python(self, node: str) -> Sequence[str]:
         return [sys.executable]
@@ -390,12 +447,12 @@ class Limited:
             await cluster.write(one, "moved.tar", content)
             unpack = 'cd "$0" && mkdir moved && tar --extract --directory=moved --file=moved.tar'
             (await cluster.run(one, ["sh", "-c", unpack, cluster.home(one)])).check()
-        for one in (node, other):  # now that both are there, neither can be lost
+        for one in (node, other):  # only after both copies exist, so that neither can be lost
             replace = 'cd "$0" && rm -rf data && mv moved/data data && rm -r moved moved.tar'
             (await cluster.run(one, ["sh", "-c", replace, cluster.home(one)])).check()
 
     def on_violation(self, callback: Callable[[str], None]) -> None:
-        """This world does not look inside."""
+        """Ignore the callback: this world does not check invariants."""
 
     async def power_off(self, node: str) -> None:
         raise cannot(self, "power")
@@ -406,7 +463,7 @@ class Limited:
         raise cannot(self, "flush trap" if record == "any" else "crash point")
 
     async def clear_traps(self, node: str) -> None:
-        """There are none."""
+        """Do nothing: this world has no crash points."""
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
         raise cannot(self, "loss", "duplication", "delay")
@@ -437,7 +494,7 @@ class Limited:
 
 
 def cannot(cluster: object, *capabilities: str) -> InjectionError:
-    """What a cluster says that is asked for what it lacks."""
+    """Return the error that a cluster raises when it lacks the given capabilities."""
     return InjectionError(
         f"{type(cluster).__name__} cannot {', '.join(CAPABILITIES[one] for one in capabilities)}"
     )
@@ -445,48 +502,58 @@ def cannot(cluster: object, *capabilities: str) -> InjectionError:
 
 @runtime_checkable
 class Cleanable(Protocol):
-    """A world whose runs may leave something if they are killed."""
+    """A world that can remove the leftovers of runs that were killed."""
 
     def clean(self) -> Iterator[str]:
-        """Remove what killed runs left, and nothing else; tells each thing. SetupError if it cannot look."""
+        """Remove the leftovers of killed runs, and nothing else. Yield a description of each.
+
+        Raises SetupError if the world cannot search for leftovers.
+        """
         ...
 
 
 @runtime_checkable
 class Configurable(Protocol):
-    """A world that takes options of its own from the command line, and has long steps to tell of."""
+    """A world that takes command-line options and reports the progress of slow steps."""
 
     options: dict[str, str | None]
-    """Those that it takes, by name; None where nothing is said."""
+    """The world's options by name. An option that was not given is None."""
     tell: Callable[[str], None]
-    """Hears how far long steps are, on any thread."""
+    """The callback for progress messages. It may be called from any thread."""
 
     def places(self) -> Sequence[str] | None:
-        """What the nodes are, in their order, if the options name them: hosts, containers. None if there are
-        as many as anybody wants. SetupError if the options cannot be understood."""
+        """Return the hosts or containers that the options name, in node order.
+
+        Returns None if the world can create any number of nodes. Raises SetupError for invalid options.
+        """
         ...
 
 
 @runtime_checkable
 class Varied(Protocol):
-    """A world whose places can do more or less."""
+    """A world whose capabilities depend on the hosts or containers that it is given."""
 
     def besides(self) -> frozenset[str]:
-        """The capabilities of all places that the options name, beyond the world's own. Asks them, once.
-        SetupError if they do not answer."""
+        """Return the capabilities that all configured hosts have in addition to `World.capabilities`.
+
+        The hosts are probed on the first call. Raises SetupError if they are unreachable.
+        """
         ...
 
     def forbidden(self) -> Mapping[str, str]:
-        """By capability, what keeps these places from it, and what to do about it. SetupError likewise."""
+        """Return the reason and the remedy for each capability that the configured hosts lack.
+
+        Raises SetupError if they are unreachable.
+        """
         ...
 
 
 @runtime_checkable
 class OnDemand(Protocol):
-    """A world whose clusters can do some things only where they are needed: they cost something."""
+    """A world that sets up costly capabilities only for runs that need them."""
 
     needed: frozenset[str]
-    """The capabilities that the next cluster's nemesis will ask for."""
+    """The capabilities that the nemesis will use on the next cluster."""
 
 
 @runtime_checkable
@@ -499,42 +566,50 @@ class Delivering(Protocol):
 
 @runtime_checkable
 class Shaping(Protocol):
-    """A world whose links are shaped by the best that its nodes' kernels have for it."""
+    """A world that shapes links with whichever mechanism its nodes' kernels support."""
 
     def shaped_by(self) -> str:
-        """What that is, in words: "netem", or else what and why. Finds out by trying, once. SetupError if
-        nobody answers."""
+        """Return "netem", or the name of the fallback mechanism and the reason for using it.
+
+        The kernels are probed on the first call. Raises SetupError if they are unreachable.
+        """
         ...
 
 
 @runtime_checkable
 class Adopting(Protocol):
-    """A world that may be told to take nodes on which the system runs already: its clusters are `Adopted`."""
+    """A world that can be configured to use nodes on which the system is already running (see `Adopted`)."""
 
     adopts: bool
-    """Whether it was told so."""
+    """Whether the world is configured to adopt existing nodes."""
 
 
 class World(Protocol):
-    """A place where clusters can be. Made with no arguments; found by name, or given as `module:Class`."""
+    """An environment in which clusters run, such as network namespaces, Docker or the simulator.
+
+    The user selects a world by name, or as `module:Class`. Its constructor must take no arguments.
+    """
 
     name: str
+    """The name by which the world is selected and reported."""
     capabilities: frozenset[str]
-    """What its clusters can do, known before one is opened."""
+    """The keys of `CAPABILITIES` that the world's clusters support, known before one is opened."""
     foreign: bool = False
-    """Whether its nodes have programs of their own, and not this machine's."""
+    """Whether the nodes have their own file system, so that this machine's programs are not available
+    there."""
 
     def missing(self) -> str | None:
-        """What keeps it from working on this machine and what to do about it, or None."""
+        """Return why the world cannot work on this machine, with the remedy, or None if it can."""
         ...
 
     def run(self, main: Coroutine[Any, Any, _Result]) -> _Result:
-        """Run a coroutine on an event loop of the kind that this world's clusters need."""
+        """Run `main` on the kind of event loop that this world's clusters need, and return its result."""
         ...
 
     async def open(self, nodes: tuple[str, ...], directory: Path, seed: int) -> Cluster:
-        """Make a cluster; each node's own folder is `directory/<node>`. SetupError if it cannot be made.
+        """Create a cluster with the given nodes. Raises SetupError on failure.
 
-        `seed` decides what the world itself draws, if it draws anything.
+        Each node's files and log go in `directory/<node>`. `seed` determines the world's own random choices,
+        if it makes any.
         """
         ...

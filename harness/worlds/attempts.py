@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:  # a client may live on a host that has nothing but Python: histories need more
+if TYPE_CHECKING:  # history imports third-party packages, which a client's host may lack
     from splitbrain.harness.history import Op
 
 
@@ -29,7 +29,7 @@ class Attempt:
         return self.completion is not None and self.completion.type == "fail"
 
     def complete(self, completion: Op) -> None:
-        """Note the event that completed the operation in the history."""
+        """Record the operation's completion event, and run the `on_fail` callbacks if it failed."""
         self.completion = completion
         if self.has_failed:
             for callback in self.on_fail:

@@ -1,4 +1,4 @@
-"""The built-in worlds by name. A new one gets a line here."""
+"""The import paths of the built-in worlds, by name. Register a new world here."""
 
 from collections.abc import Mapping
 

@@ -17,12 +17,12 @@ class VirtualTime(Protocol):
     """An event loop whose time stands still while callbacks run."""
 
     def call_when_idle(self, callback: Callable[[], object]) -> None:
-        """Call back when no other callback is ready, before time advances."""
+        """Run `callback` when no other callback is ready, before time advances."""
         ...
 
 
 async def await_idle() -> None:
-    """Return when nothing else is left to do in this instant."""
+    """Wait until no other callback is ready at the current instant of virtual time."""
     loop = asyncio.get_running_loop()
     if isinstance(loop, VirtualTime):
         idle = asyncio.Event()

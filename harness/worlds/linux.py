@@ -1,10 +1,10 @@
-"""The Linux system calls that some supported Python does not have.
+"""Wrappers for the Linux system calls that some supported Python builds lack.
 
-Python 3.11 lacks those for namespaces. conda-forge builds every Python against an old kernel and C library,
+Python 3.11 lacks the namespace calls. conda-forge builds every Python against an old kernel and C library,
 which leaves out pidfds, memfds and the `setsid` of `posix_spawn`, among others. The list is in
 tests/installation/test_portability.py.
 
-Each raises OSError with the kernel's errno. Flag names and values are those of <sched.h> and <sys/mount.h>.
+Each wrapper raises OSError with the kernel's errno. The flags are those of <sched.h> and <sys/mount.h>.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ CLONE_NEWPID = 0x20000000
 CLONE_NEWNET = 0x40000000
 
 CLONE_FS = 0x00000200
-"""Of the calling thread: a current directory of its own."""
+"""The `unshare` flag that gives the calling thread its own working directory."""
 
 MS_NOSUID = 0x2
 MS_NODEV = 0x4
@@ -64,7 +64,7 @@ def mount(source: str, target: str, kind: str | None, flags: int = 0, options: s
 
 
 def unmount(target: str) -> None:
-    """Whoever uses what is mounted there keeps it until they are done."""
+    """Unmount `target` lazily: processes that are using the file system keep it until they are done."""
     _check(_libc.umount2(os.fsencode(target), _MNT_DETACH), f"unmount {target}")
 
 
@@ -102,5 +102,5 @@ def continue_without_parent() -> None:
 
 
 def wake_in_time() -> None:
-    """Have the kernel wake the calling thread to the nanosecond: by default that may be 50 us later."""
+    """Reduce the calling thread's timer slack to 1 ns. By default, timers may fire 50 us late."""
     prctl(_PR_SET_TIMERSLACK, 1)

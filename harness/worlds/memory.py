@@ -1,7 +1,8 @@
-"""The memory world: nodes are entries in a table, a process is a flag.
+"""The `memory` world, in which a node is a table entry and a process is a flag.
 
-No process, network or disk: faults only change what `harness.systems.memory` sees. It is for trying the
-harness out, for its tests, and to measure what the harness itself can drive (`benchmarks/run_loop.py`).
+There are no processes, networks or disks: faults only change what `harness.systems.memory` sees. Use it to
+try out the harness, in the harness's tests, and to measure the harness's throughput
+(`benchmarks/run_loop.py`).
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ CAPABILITIES = frozenset({"kill", "pause", "cut"})
 
 
 class Memory:
-    """Makes clusters of nodes that are only pretended."""
+    """The world whose nodes exist only as in-memory state."""
 
     name = "memory"
 
@@ -38,19 +39,19 @@ class Memory:
 
 
 class MemoryCluster(Limited):
-    """Implements `harness.worlds.Cluster`, but for what needs a real node (`run`, `connect`)."""
+    """A `Cluster` of in-memory nodes. `run`, `connect` and `client` need real nodes and raise SetupError."""
 
     def __init__(self, nodes: tuple[str, ...], directory: Path) -> None:
         self.nodes = nodes
         self.capabilities = CAPABILITIES
         self.exits: list[Exit] = []
         self.state: dict[str, Any] = {}
-        """For the system: whatever its nodes share."""
+        """State that the system shares between its nodes."""
         self.changed = asyncio.Event()
-        """Set, and replaced by a new one, whenever a fault comes or goes."""
+        """An event that is set, and then replaced, whenever a fault starts or ends."""
         self._directory = directory
         self._in_majority: dict[str, bool] = {}
-        """What was worked out since the last change: asked for at every request."""
+        """A cache for `in_majority`, which every request calls. Cleared on each change."""
         self._running: set[str] = set()
         self._paused: set[str] = set()
         self._subscribers: list[Callable[[Exit], None]] = []
@@ -59,15 +60,16 @@ class MemoryCluster(Limited):
     # --- For the system --------------------------------------------------------------------------------
 
     def answers(self, node: str) -> bool:
-        """Whether the node's process is there and not paused."""
+        """Return whether the node's process is running and not paused."""
         return node in self._running and node not in self._paused
 
     def reaches(self, node: str, other: str) -> bool:
-        """Whether two nodes can talk, both ways."""
+        """Return whether the links between two nodes are intact in both directions."""
         return (node, other) not in self._cut and (other, node) not in self._cut
 
     def in_majority(self, node: str) -> bool:
-        """Whether the node answers and, itself counted, reaches more than half of all that do or should."""
+        """Return whether the node is responsive and reaches a majority of responsive nodes, itself
+        included."""
         known = self._in_majority.get(node)
         if known is None:
             peers = sum(self.answers(other) and self.reaches(node, other) for other in self.nodes)
@@ -75,7 +77,7 @@ class MemoryCluster(Limited):
         return known
 
     def crash(self, node: str, status: str) -> None:
-        """End the node's process without anybody having asked."""
+        """End the node's process with an unexpected exit."""
         self._end(node, status, expected=False)
 
     # --- Cluster ---------------------------------------------------------------------------------------

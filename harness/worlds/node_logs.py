@@ -34,7 +34,7 @@ def cut(log: Path) -> None:
 
 
 def resume_at(log: Path, offset: int) -> int:
-    """Return where a reader that had read up to `offset` goes on: at the kept end, if the log was cut."""
+    """Return the offset at which a reader that stopped at `offset` continues, allowing for a cut log."""
     size = log.stat().st_size if log.exists() else 0
     return offset if offset <= size else min(size, limits.LOG.value // 2)
 

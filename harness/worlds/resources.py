@@ -1,8 +1,9 @@
-"""What the processes of a node have too little of, and how its init sees to that.
+"""Limits on the CPU time, memory and file descriptors of a node's processes, and their enforcement by the
+init.
 
-No control group is needed, and so neither root nor anybody's leave: the time that processes run is shared
-out by signals, and what they may open and allocate is their own limit (prlimit(2)), counted from what they
-have. It belongs to the processes that it was done to, and their children.
+The limits need no cgroup, and therefore no privileges. CPU time is throttled with SIGSTOP and SIGCONT. Memory
+and descriptors are limited with prlimit(2), relative to each process's current use. These two limits apply to
+the processes that were running when they were set, and to their children.
 """
 
 from __future__ import annotations
@@ -17,23 +18,23 @@ from dataclasses import dataclass
 from pathlib import Path
 
 SCARCITY = frozenset({"little processor", "little memory", "few descriptors"})
-"""What worlds can do whose nodes have an init."""
+"""The resource-limit capabilities, which every world with a node init has."""
 
 _PERIOD_SECONDS = 0.1
-"""As long as that of the kernel's own shares (cpu.max)."""
+"""The length of one throttling cycle. It equals the default period of the kernel's cpu.max."""
 _INIT = 1
 
 
 @dataclass(frozen=True, slots=True)
 class Scarcity:
-    """Raises ValueError."""
+    """Resource limits for the processes of a node. Raises ValueError for a value that is out of range."""
 
     processor: float = 1.0
-    """The share of all time in which processes run."""
+    """The fraction of time in which the processes may run: above 0, and at most 1."""
     memory_mb: float | None = None
-    """So much more than they have now may each allocate; None: as much as ever."""
+    """How many MiB each process may allocate beyond its current use. None means no limit."""
     descriptors: int | None = None
-    """So many more than now may each have open; None: as many as ever."""
+    """How many more file descriptors each process may open. None means no limit."""
 
     def __post_init__(self) -> None:
         if not 0.0 < self.processor <= 1.0:
@@ -43,34 +44,34 @@ class Scarcity:
 
     @property
     def needs(self) -> frozenset[str]:
-        """What a world must be able to do for it (`worlds.CAPABILITIES`)."""
+        """The `worlds.CAPABILITIES` that these limits require."""
         asked = (self.processor < 1.0, self.memory_mb is not None, self.descriptors is not None)
         names = ("little processor", "little memory", "few descriptors")
         return frozenset(name for name, wanted in zip(names, asked, strict=True) if wanted)
 
 
 PLENTY = Scarcity()
-"""There is enough of everything."""
+"""No resource limits."""
 
 
 class Shortage:
-    """The init's part: of all processes of its pid namespace."""
+    """The enforcer of a `Scarcity` on all processes in the init's pid namespace."""
 
     def __init__(self, signal_all: Callable[[signal.Signals], None]) -> None:
         self._signal_all = signal_all
         self._share = 1.0
         self._stopped = False
-        """By this, and not by a pause."""
+        """Whether CPU throttling, as opposed to a pause fault, has stopped the processes."""
         self._due = 0.0
         self._usual: dict[tuple[int, int], tuple[int, int]] = {}
-        """By process and limit, those that it had."""
+        """The original soft and hard limits, by pid and resource."""
         self._given: set[tuple[int, int]] = set()
-        """Limits, and how little of each somebody got."""
+        """The (resource, soft limit) pairs that were imposed on any process."""
         self.paused = False
-        """Whether somebody else has stopped them: then nothing is shared out."""
+        """Whether a pause fault has stopped the processes. Throttling is suspended meanwhile."""
 
     def set(self, scarcity: Scarcity) -> None:
-        """Be so from now on. Raises OSError."""
+        """Replace the current limits with `scarcity`. Raises OSError."""
         import resource  # few nodes need it
 
         self._share = scarcity.processor
@@ -99,8 +100,11 @@ class Shortage:
             self._given.add((limit, most))
 
     def _give_back(self) -> None:
-        """All have what they had. Who was born meanwhile has inherited too little, and gets what its parent
-        has; also who is born during this, by a parent that was not yet given anything."""
+        """Restore the original rlimits of all processes.
+
+        A process that was forked meanwhile has inherited a reduced limit, and gets its parent's original one.
+        The scan repeats because a parent may fork before its own limit is restored.
+        """
         import resource
 
         seen: set[int] = set()
@@ -112,14 +116,15 @@ class Shortage:
             for process, (limit, most) in itertools.product(new, self._given):
                 with suppress(ProcessLookupError, FileNotFoundError):
                     usual = self._usual_of(process, limit)
-                    if resource.prlimit(process, limit) == (most, usual[1]):  # it has not helped itself
+                    # it has not changed the limit itself
+                    if resource.prlimit(process, limit) == (most, usual[1]):
                         found = True
                         resource.prlimit(process, limit, usual)
         self._usual.clear()
         self._given.clear()
 
     def _usual_of(self, process: int, limit: int) -> tuple[int, int]:
-        """Its own, or its parent's; whose parents have ended belongs to the init."""
+        """Return the original rlimit of the process or of its nearest ancestor. Orphans get the init's."""
         import resource
 
         while process > _INIT and (process, limit) not in self._usual:
@@ -128,13 +133,13 @@ class Shortage:
 
     @property
     def turn_ms(self) -> int | None:
-        """After how long `turn` has something to do; None if nothing will be."""
+        """The milliseconds until `turn` is next due, or None if the processes are not being throttled."""
         if self._share == 1.0 or self.paused:
             return None
         return max(0, round(1000 * (self._due - time.monotonic())))
 
     def turn(self) -> None:
-        """Stop them for a moment, or have them go on, if it is time for that."""
+        """Stop or continue the processes if the current phase of the throttling cycle is over."""
         now = time.monotonic()
         if self._share == 1.0 or self.paused or now < self._due:
             return
@@ -148,7 +153,7 @@ def _processes() -> set[int]:
 
 
 def _told(process: int, field: str) -> int:
-    """By the kernel, of the process; 0 if it has ended."""
+    """Return a numeric field of /proc/<pid>/status, or 0 if it is absent because the process has exited."""
     for line in Path(f"/proc/{process}/status").read_text().splitlines():
         if line.startswith(f"{field}:"):
             return int(line.split()[1])

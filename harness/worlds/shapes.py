@@ -1,4 +1,4 @@
-"""How packets go over a link that is not ordinary."""
+"""`Shape`, which describes the loss, duplication, corruption, delay and bandwidth of a link."""
 
 from __future__ import annotations
 
@@ -9,37 +9,43 @@ from typing import Literal
 Protocol = Literal["", "tcp", "udp"]
 
 PROTOCOLS: Mapping[Protocol, int] = {"tcp": 6, "udp": 17}
-"""Their numbers in IP."""
+"""The IP protocol numbers."""
 
 QUEUE_SECONDS = 1.0
-"""As much waits for a slow link; the rest is lost, as it is by routers."""
+"""The queue length of a rate-limited link, in seconds of traffic. Excess packets are dropped, as by a
+router."""
 
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """How often what goes over a link does not go its ordinary way, as probabilities, and by how much; and
-    how much longer and narrower the ordinary way is.
+    """The impairments of one directed link, such as `Shape(lost=0.1, latency_ms=20)`.
 
-    One thing happens to a packet, or nothing: together they are at most 1. Raises ValueError.
-    Of a stream nothing is lost, damaged or comes twice: it comes later, as TCP sends it again.
+    `lost`, `twice`, `late` and `corrupted` are probabilities per packet. They are mutually exclusive, so
+    their sum must not exceed 1. TCP retransmits and deduplicates, so on a connection they appear only as
+    delay.
+
+    Raises ValueError for a value that is out of range.
     """
 
     lost: float = 0.0
+    """The probability that a packet is dropped."""
     twice: float = 0.0
+    """The probability that a packet is duplicated."""
     late: float = 0.0
+    """The probability that a packet is delayed by up to `delay_ms_max`."""
     corrupted: float = 0.0
-    """A bit of it is wrong when it arrives. The receiver's kernel sees that by the checksum, counts it, and
-    throws the packet away."""
+    """The probability that one bit of a packet is flipped. The receiver's kernel counts a checksum error and
+    drops the packet."""
     delay_ms_max: float = 50.0
-    """What comes late, or for the second time, comes up to so much later: that is reordering, too."""
+    """The maximum extra delay of a late or duplicated packet. This delay reorders packets."""
     latency_ms: float = 0.0
-    """Everything takes so much longer, and nothing overtakes anything by that alone."""
+    """A fixed delay for every packet. It does not reorder packets."""
     jitter_ms: float = 0.0
-    """And up to so much longer, each packet for itself; nothing overtakes anything by that either."""
+    """The maximum random delay that is added to each packet. It does not reorder packets."""
     rate_kbit: float = 0.0
-    """So much passes in a second, at most; 0: as much as ever. Who would wait for a second is lost."""
+    """The bandwidth in kbit/s, or 0 for no limit. A packet that would queue for over a second is dropped."""
     protocol: Protocol = ""
-    """Whose packets all this is about: "tcp" or "udp" alone; else everybody's."""
+    """The protocol to shape: "tcp", "udp", or "" for all packets."""
 
     def __post_init__(self) -> None:
         happens = {name: getattr(self, name) for name in ("lost", "twice", "late", "corrupted")}
@@ -61,13 +67,13 @@ class Shape:
             raise ValueError(f"protocol is {' or '.join(PROTOCOLS)}, not {self.protocol!r}")
 
     def needs(self) -> frozenset[str]:
-        """What a world must be able to do for it (`worlds.CAPABILITIES`)."""
+        """Return the `worlds.CAPABILITIES` that this shape requires."""
         asked = [one.name for one in fields(self) if getattr(self, one.name) != one.default]
         return frozenset(NEEDS[name] for name in asked)
 
 
 ORDINARY = Shape()
-"""Everything arrives once, and in time."""
+"""The shape of an unimpaired link."""
 
 NEEDS: Mapping[str, str] = {
     "lost": "loss",
@@ -80,7 +86,7 @@ NEEDS: Mapping[str, str] = {
     "rate_kbit": "bandwidth",
     "protocol": "protocols",
 }
-"""What a world must be able to do for each field of a shape."""
+"""The capability that each field of `Shape` requires."""
 
 KERNELS = frozenset(NEEDS.values())
-"""All of it: what worlds can do whose links are a kernel's."""
+"""All link-shaping capabilities. Worlds whose packets go through a real kernel have them all."""

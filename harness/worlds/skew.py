@@ -1,30 +1,31 @@
-"""How wrong a node's clocks are."""
+"""`Skew`, which describes the error of a node's clocks."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
 OFFSET_SECONDS_MAX = 1e9
-"""Some 30 years either way."""
+"""The largest clock offset in either direction: about 30 years."""
 
 
 @dataclass(frozen=True, slots=True)
 class Skew:
-    """What a node's clocks show, against the true time. Raises ValueError.
+    """The deviation of a node's clocks from true time, such as `Skew(offset=-30)`.
 
-    The wall clock jumps when this begins, and once more when it ends. Timers do not go by it.
+    The wall clock jumps when a skew is applied, and again when it is removed. Timers do not follow the wall
+    clock. Raises ValueError for a value that is out of range.
     """
 
     offset: float = 0.0
-    """Seconds that the wall clock is off."""
+    """The seconds that are added to the wall clock."""
     drift: float = 0.0
-    """Seconds by which it goes off further in each second."""
+    """The seconds that the wall clock gains per second. A negative value slows it down."""
     strobe: float = 0.0
-    """Seconds by which it is off besides, for half of the time: it jumps there and back ..."""
+    """An extra offset, in seconds, that is switched on and off every `period` seconds."""
     period: float = 0.0
-    """... and stays so many seconds each time. It begins where it was."""
+    """The seconds between two jumps of the strobe. The first period is without the extra offset."""
     rate: float = 1.0
-    """How many seconds the monotonic clock makes in each second. Timers go by it."""
+    """The speed of the monotonic clock, and so of timers, relative to true time."""
 
     def __post_init__(self) -> None:
         for name in ("offset", "strobe"):
@@ -39,7 +40,7 @@ class Skew:
 
     @property
     def needs(self) -> frozenset[str]:
-        """The capabilities of worlds that can do it."""
+        """The `worlds.CAPABILITIES` that this skew requires."""
         wrong = {
             "clock offset": self.offset,
             "clock drift": self.drift,
@@ -49,7 +50,7 @@ class Skew:
         return frozenset(capability for capability, amount in wrong.items() if amount)
 
     def off_ns(self, age_ns: int) -> int:
-        """By how much the wall clock is off, so long after this began."""
+        """Return the wall clock's total offset, `age_ns` after the skew was applied."""
         off_ns = round(self.offset * 1e9) + (age_ns * round(self.drift * 2**32) >> 32)
         if self.strobe and age_ns // round(self.period * 1e9) % 2:
             off_ns += round(self.strobe * 1e9)
@@ -57,4 +58,4 @@ class Skew:
 
 
 RIGHT = Skew()
-"""Nothing is wrong."""
+"""No skew: the clocks are correct."""

@@ -1,25 +1,25 @@
-"""The wall clock of a node: of all its processes, whatever they are written in, and of nobody else's.
+"""Skews the wall clock of all processes on one node, in any language, without affecting other processes.
 
 Theory of operation
 -------------------
-The machine's own clock stays as it is, and nobody needs to be root. Programs tell the time by functions
-that the kernel puts into each process. While a node's clock is off, its processes have others in their place,
-which ask the kernel and add what is to be wrong (`vdso`). To get them, a process stands still for a moment
-(`ptrace`). Once the clock is right again, so are the functions.
+The machine's clock is not changed, and root is not needed. Programs read the time through the vDSO, a small
+library that the kernel maps into each process. While a node's clock is skewed, the vDSO's functions in its
+processes are replaced by ones that make the system call and add the skew (`vdso`). Patching stops a process
+briefly (`ptrace`). Removing the skew restores the original functions.
 
-A new program begins with the kernel's functions. So the node's init follows its processes: whoever becomes
-another program stands still before the first instruction of it, and gets ours (`node`). Processes with
-several threads are not followed, as that would slow them down: programs that they begin are found within a
-tenth of a second.
+A newly executed program starts with an unpatched vDSO. The node's init therefore traces its processes, stops
+each after an exec, and patches it before its first instruction (`node`). Multithreaded processes are not
+traced, because that would slow them down. Programs that they start are found within 0.1 s.
 
-The kernel ends a wait until a time of day by the machine's clock. While the node's clock is ahead, the init
-ends the waits of condition variables and semaphores itself, within a tenth of a second (`waits`).
+The kernel times out a wait with an absolute deadline by the machine's clock. While the node's clock is ahead,
+the init itself times out waits on condition variables and semaphores, within 0.1 s (`waits`).
 
-Some things do not change:
+These are not skewed:
 
-- the monotonic clock, and timers that go by it, as nearly all do. The kernel would not believe another one.
-- those waits while the clock is behind, and other timers that a program sets by the wall clock
-  (`CLOCK_REALTIME`, with an absolute time): they end by the machine's clock, and so too late or at once.
-- the times of files, and whatever else the kernel writes down itself
-- a program that asks the kernel itself, past these functions
+- The monotonic clock and the timers that use it, which is nearly all. The kernel would not honour a skewed
+  one.
+- Those waits while the clock is behind, and other timers with an absolute `CLOCK_REALTIME` deadline. They
+  expire by the machine's clock, and so too late or at once.
+- File timestamps, and other times that the kernel records.
+- Programs that bypass the vDSO and make the system call themselves.
 """

@@ -1,4 +1,4 @@
-"""The clock of a node, as its init keeps it."""
+"""Applies a clock skew to all processes of a node. Runs in the node's init."""
 
 from __future__ import annotations
 
@@ -13,25 +13,25 @@ from splitbrain.harness.worlds.clocks import ptrace, vdso, waits
 from splitbrain.harness.worlds.skew import RIGHT, Skew
 
 TURN_SECONDS = 0.1
-"""How often the clock looks for processes that are new, and for waits that are over."""
+"""The interval between scans for new processes and overdue waits."""
 SIGNALS_MAX = 100
-"""After so many a process is followed no more: each costs it some 50 us."""
+"""A process that has received this many signals is no longer traced, because each costs it about 50 us."""
 
 
 class Clock:
-    """Belongs to the thread that serves the node. Its processes are all but this one, which is pid 1.
+    """The wall clock of all processes in the init's pid namespace. Use it only on the init's main thread.
 
-    While it is off, it follows processes that have one thread: if they begin a program, or a child does, that
-    one stands still before its first instruction, and gets the node's time.
+    While the clock is skewed, single-threaded processes are traced. When one of them or of their children
+    executes a program, it is stopped and patched before the first instruction.
     """
 
     def __init__(self) -> None:
         self._skew = RIGHT
         self._since_ns = 0
         self._followed: dict[int, int] = {}
-        """How many signals each may still get."""
+        """The traced processes, with the number of signals that each may still receive."""
         self._known: set[int] = set()
-        """Those of the last turn: a process that is let go stays so."""
+        """The processes of the last scan. A known process that was detached is not traced again."""
         os.register_at_fork(after_in_child=self._offer)
 
     @property
@@ -40,11 +40,11 @@ class Clock:
 
     @property
     def turn_ms(self) -> int | None:
-        """After how long `turn` has something to do; None if nothing will be."""
+        """The milliseconds until `turn` is next due, or None if the clock is not skewed."""
         return round(TURN_SECONDS * 1000) if self.is_off else None
 
     def set(self, skew: Skew) -> None:
-        """Have all processes' wall clocks be so wrong from now on. Raises vdso.Unfit."""
+        """Apply `skew` to the wall clock of all processes. Raises vdso.Unfit."""
         for process in list(self._followed):
             self._let_go(process)
         self._skew, self._since_ns = skew, time.time_ns()
@@ -57,11 +57,11 @@ class Clock:
             self._set_right()
 
     def turn(self) -> None:
-        """Find who is new, or has become another program without being followed. End waits that are over."""
+        """Patch processes that are new or have executed a program untraced, and time out overdue waits."""
         if self.is_off:
             there = _processes()
             for process in there - self._followed.keys():
-                with suppress(OSError, vdso.Unfit):  # it has ended, or `ask` will tell why not
+                with suppress(OSError, vdso.Unfit):  # it has exited, or `ask` will report the error
                     if process not in self._known or not vdso.is_off(process):
                         self._set_off(process)
             self._known = there
@@ -70,26 +70,25 @@ class Clock:
     def _end_waits(self) -> None:
         true_ns = time.time_ns()
         now_ns = true_ns + self._skew.off_ns(true_ns - self._since_ns)
-        if now_ns <= true_ns:  # the kernel has ended them
+        if now_ns <= true_ns:  # the kernel has already timed them out
             return
         for process in self._known:
-            with suppress(OSError):  # it has ended, or `ask` will tell why not
+            with suppress(OSError):  # it has exited, or `ask` will report the error
                 for thread in waits.overdue(process, now_ns):
                     with self._unfollowed(process):
                         waits.end(thread, now_ns)
 
     def ask(self, process: int) -> tuple[int, int] | None:
-        """What time it is for the process, and what in truth, in nanoseconds.
-
-        None if it has ended, or is paused.
-        """
+        """Return the process's wall clock and the true time, in nanoseconds, or None if it has exited or is
+        paused."""
         with suppress(ProcessLookupError), self._unfollowed(process):
             return vdso.ask(process)
         return None
 
     @contextmanager
     def _unfollowed(self, process: int) -> Iterator[None]:
-        """Only a process that is not followed can be held."""
+        """Detach from the process for the duration of the block, since `ptrace.held` must attach to it
+        anew."""
         signals = self._followed.get(process)
         if signals is not None:
             self._let_go(process)
@@ -103,7 +102,8 @@ class Clock:
             self._follow(process)
 
     def _set_right(self) -> None:
-        """Until nobody is off: who is forked meanwhile by a process that still is would stay so."""
+        """Unpatch all processes. The scan repeats because a process that is still patched may fork
+        meanwhile."""
         right: set[int] = set()
         found = True
         while found:
@@ -115,16 +115,16 @@ class Clock:
                         found = True
                         vdso.set_right(process)
 
-    # --- Whoever is followed
+    # --- Traced processes
 
     def _offer(self) -> None:
-        """Of a child that is to become a program."""
+        """In a newly forked child, ask to be traced if the clock is skewed."""
         if self.is_off:
             ptrace.offer()
 
     def accept(self, child: int) -> None:
-        """It was forked while the clock was off, and has become a program."""
-        with suppress(ProcessLookupError):  # its end is heard by whoever waits for it
+        """Patch and trace a child that was spawned while the clock was skewed."""
+        with suppress(ProcessLookupError):  # the init's reaper reports its exit
             ptrace.accept(child, ptrace.FOLLOW)
             self._followed[child] = SIGNALS_MAX
             self._go_on_as_new(child)
@@ -134,7 +134,7 @@ class Clock:
         self._followed[process] = signals
 
     def stopped(self, thread: int, status: int) -> None:
-        """A thread that is followed stands still: have it go on."""
+        """Handle the ptrace stop of a traced thread, and resume the thread."""
         event, number = status >> 16, os.WSTOPSIG(status)
         is_new = thread not in self._followed
         left = self._followed.setdefault(thread, SIGNALS_MAX)
@@ -147,7 +147,7 @@ class Clock:
             elif event == ptrace.STOP and number != signal.SIGTRAP:
                 ptrace.stay(thread)
             elif event in (0, ptrace.CLONE) or not _is_process(thread):
-                # It gets too many signals, has threads, or is one.
+                # It gets too many signals, has become multithreaded, or is a secondary thread.
                 del self._followed[thread]
                 ptrace.let_go(thread, ptrace.signal_of(status))
             elif is_new:
@@ -159,7 +159,7 @@ class Clock:
         self._followed.pop(thread, None)
 
     def _go_on_as_new(self, process: int) -> None:
-        """It is about to begin a program, or was just born, by a parent whose clock has changed since."""
+        """Bring a process that has just executed or forked in line with the current skew, and resume it."""
         with suppress(OSError, vdso.Unfit):
             if self.is_off:
                 vdso.put(process, process, self._skew, self._since_ns)
@@ -180,7 +180,7 @@ def _processes() -> set[int]:
 
 
 def _is_process(thread: int) -> bool:
-    """Whether it is the first of its threads."""
+    """Return whether the thread is the main thread of its process."""
     with suppress(FileNotFoundError, ProcessLookupError), open(f"/proc/{thread}/status") as status:
         return f"\nTgid:\t{thread}\n" in status.read()
     return False

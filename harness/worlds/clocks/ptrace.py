@@ -1,7 +1,7 @@
-"""ptrace(2) on x86-64: other processes' threads stand still, and are read and changed meanwhile.
+"""Wrappers for ptrace(2) on x86-64, which stop, inspect and modify the threads of other processes.
 
-Calls raise OSError with the kernel's errno: ProcessLookupError if the thread has ended, or does not stand
-still. All belong to one thread of this process.
+The functions raise OSError with the kernel's errno: ProcessLookupError if the thread has exited or is not
+stopped. All calls must come from one thread of this process.
 """
 
 from __future__ import annotations
@@ -19,16 +19,17 @@ _PEEKDATA, _POKEDATA, _CONT, _SINGLESTEP, _GETREGS, _SETREGS, _DETACH = 2, 5, 7,
 _TRACEME, _SEIZE, _INTERRUPT, _LISTEN, _GETSIGMASK, _SETSIGMASK = 0, 0x4206, 0x4207, 0x4208, 0x420A, 0x420B
 
 FORK, VFORK, CLONE, EXEC, STOP = 1, 2, 3, 4, 128
-"""What has stopped a thread, in the third byte of its wait status; 0 there is a signal."""
+"""The ptrace events, as found in the third byte of a wait status. 0 means that a signal caused the stop."""
 FOLLOW = 1 << FORK | 1 << VFORK | 1 << CLONE | 1 << EXEC
-"""For `seize`: whoever the thread brings forth is seized as well, and stands still at once."""
+"""The `seize` options that also stop the thread at an exec, and attach to and stop its new children."""
 
 _ALL = 0x40000000  # wait(2): threads, too
 _REGISTERS = struct.Struct("27Q")
 R10, R9, R8, RAX, RDX, RSI, RDI, CALLED, RIP, RSP = 7, 8, 9, 10, 12, 13, 14, 15, 16, 19
-"""Where registers are. CALLED: the number of the system call that the thread is in, and may begin anew."""
+"""Indexes into the register list. CALLED is orig_rax: the current system call, which the kernel may
+restart."""
 NOTHING = (1 << 64) - 1
-"""It is in none."""
+"""-1 as an unsigned 64-bit value. In orig_rax it means that no system call is in progress."""
 _STOP_SECONDS = 1.0
 
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -43,14 +44,16 @@ def _ptrace(request: int, thread: int, address: int = 0, data: object = 0) -> No
 
 
 def offer() -> None:
-    """For a child: have it stand still once it has become a program. Its parent has to `accept` it."""
+    """Ask to be traced by the parent, so that this child stops after its exec. The parent must `accept`
+    it."""
     _ptrace(_TRACEME, 0)
 
 
 def accept(child: int, options: int) -> None:
-    """`seize` a child that offered itself, before the first instruction of its program; it stands still.
+    """`seize` a child that called `offer`, leaving it stopped before the first instruction of its program.
 
-    ProcessLookupError if it has ended. (A thread that was only offered cannot be interrupted, nor paused.)
+    PTRACE_TRACEME alone would not allow interrupting or pausing it. Raises ProcessLookupError if it has
+    exited.
     """
     if await_stop(child) is None:
         raise ProcessLookupError(child)
@@ -64,9 +67,9 @@ def accept(child: int, options: int) -> None:
 
 
 def seize(thread: int, options: int = 0) -> None:
-    """From now on its signals and events stop it, until it is let go.
+    """Attach to the thread, so that its signals and events stop it until `let_go`.
 
-    ProcessLookupError also if that is so already, as it is for a child of somebody who is followed.
+    Raises ProcessLookupError if it has exited or is already attached, as the child of a traced process is.
     """
     try:
         _ptrace(_SEIZE, thread, 0, options)
@@ -90,22 +93,23 @@ def interrupt(thread: int) -> None:
 
 
 def go_on(thread: int, number: int = 0) -> None:
-    """With this signal, if it was one that stopped the thread."""
+    """Resume the thread, and deliver the signal `number` unless that is 0."""
     _ptrace(_CONT, thread, 0, number)
 
 
 def stay(thread: int) -> None:
-    """Paused, as somebody has it, until it is to go on: then it stands still once more."""
+    """Leave the thread in its group-stop (PTRACE_LISTEN). It reports another stop when it gets SIGCONT."""
     _ptrace(_LISTEN, thread)
 
 
 def let_go(thread: int, number: int = 0) -> None:
-    """Likewise, for good. Whoever was paused stays so."""
+    """Detach from the thread, and deliver the signal `number` unless that is 0. A paused thread stays
+    paused."""
     _ptrace(_DETACH, thread, 0, number)
 
 
 def write(thread: int, address: int, data: bytes) -> None:
-    """Whatever the page's protection is."""
+    """Write to the thread's memory, regardless of page protection."""
     first, last = address & ~7, (address + len(data) + 7) & ~7
     whole = bytearray(read(thread, first, last - first))
     whole[address - first : address - first + len(data)] = data
@@ -114,7 +118,8 @@ def write(thread: int, address: int, data: bytes) -> None:
 
 
 def read(thread: int, address: int, length: int) -> bytes:
-    """ProcessLookupError if it has ended, or become a program without such an address."""
+    """Read the thread's memory. Raises ProcessLookupError if it has exited, or an exec has unmapped the
+    address."""
     try:
         with open(f"/proc/{thread}/mem", "rb", buffering=0) as memory:
             memory.seek(address)
@@ -138,7 +143,8 @@ def set_registers(thread: int, values: list[int]) -> None:
 
 @contextmanager
 def deaf(thread: int, *but: signal.Signals) -> Iterator[None]:
-    """For a while no signal but these reaches the thread, which stands still; they come afterwards."""
+    """Block all signals except `but` in a stopped thread, for the duration of the block. They arrive
+    afterwards."""
     mask, heard = ctypes.c_uint64(), sum(1 << number - 1 for number in but)
     _ptrace(_GETSIGMASK, thread, 8, ctypes.addressof(mask))
     _ptrace(_SETSIGMASK, thread, 8, ctypes.addressof(ctypes.c_uint64(~heard)))
@@ -150,10 +156,10 @@ def deaf(thread: int, *but: signal.Signals) -> Iterator[None]:
 
 
 def await_stop(thread: int) -> int | None:
-    """The wait status with which it stands still.
+    """Wait for the thread to stop, and return its wait status.
 
-    None if it has ended, which its parent will hear as ever, or if it is deep in the kernel: then it will
-    stand still before it is back in its program.
+    Returns None if it has exited, in which case its parent can still reap it. Also returns None if it stays
+    in an uninterruptible wait; it will then stop before it returns to user space.
     """
     deadline = time.monotonic() + _STOP_SECONDS
     while True:
@@ -172,9 +178,9 @@ def await_stop(thread: int) -> int | None:
 
 
 def run(thread: int, *, step: bool) -> None:
-    """Have it go on for one instruction, or to a breakpoint, and stand still again.
+    """Resume the thread for one instruction (`step`) or up to a breakpoint, and wait until it stops.
 
-    ProcessLookupError if it has ended.
+    Raises ProcessLookupError if it has exited.
     """
     _ptrace(_SINGLESTEP if step else _CONT, thread)
     if await_stop(thread) is None:
@@ -182,13 +188,14 @@ def run(thread: int, *, step: bool) -> None:
 
 
 def signal_of(status: int) -> int:
-    """That has stopped the thread, and is still to be delivered; 0 if it was something else."""
+    """Return the signal that caused a stop and has yet to be delivered, or 0 if a ptrace event caused it."""
     return 0 if status >> 16 else os.WSTOPSIG(status)
 
 
 @contextmanager
 def held(thread: int) -> Iterator[None]:
-    """It stands still meanwhile, and no other does. ProcessLookupError if it has ended, or was paused."""
+    """Stop one thread for the duration of the block. Raises ProcessLookupError if it has exited or is
+    paused."""
     seize(thread)
     interrupt(thread)
     if (status := await_stop(thread)) is None:
@@ -203,7 +210,7 @@ def held(thread: int) -> Iterator[None]:
 
 
 def threads(process: int) -> set[int]:
-    """Raises ProcessLookupError if it has ended."""
+    """Return the thread ids of the process. Raises ProcessLookupError if it has exited."""
     try:
         return {int(name) for name in os.listdir(f"/proc/{process}/task")}
     except FileNotFoundError:
@@ -212,7 +219,8 @@ def threads(process: int) -> set[int]:
 
 @contextmanager
 def still(process: int) -> Iterator[list[int]]:
-    """The process's threads, standing still. ProcessLookupError if there is none."""
+    """Stop all threads of the process during the block, and yield their ids. Raises ProcessLookupError if it
+    has none."""
     stopped: dict[int, int] = {}
     seen: set[int] = set()
     try:

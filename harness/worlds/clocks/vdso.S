@@ -1,13 +1,13 @@
-# What takes the place of the vDSO's functions in a process whose wall clock is off. Its bytes are in `vdso`:
+# The replacements for the clock functions of the vDSO. The assembled bytes are `vdso.CODE`:
 #
 #     as vdso.S -o vdso.o && objcopy --output-target=binary vdso.o vdso.bin
 #
-# It asks the kernel for the time, and then does what `Skew.off_ns` does:
+# The code gets the time with a system call, and then applies the formula of `Skew.off_ns`:
 #
 #     age = time - since
 #     time + offset + (age * drift >> 32) + (strobe, if age / period is odd)
 #
-# All in nanoseconds. It keeps to the ABI's rules for functions, and needs no memory but the stack.
+# All values are nanoseconds. The code follows the calling convention, and uses no memory but the stack.
 
         .set SECOND, 1000000000
         .set WALL_CLOCKS, 1 << 0 | 1 << 5 | 1 << 8 | 1 << 11    # REALTIME, its COARSE and its ALARM, TAI
@@ -18,13 +18,13 @@ drift:  .quad 0
 strobe: .quad 0
 period: .quad 0
 
-        jmp     clock_gettime                   # each where `vdso` finds it: 8 bytes apart
+        jmp     clock_gettime                   # the entry points that `vdso` jumps to, 8 bytes apart
         .balign 8
         jmp     gettimeofday
         .balign 8
         jmp     time
         .balign 8
-done:   int3                                    # where a function returns to that nobody has called
+done:   int3                                    # the return address of a call that ptrace injected
 
 clock_gettime:                                  # edi: clock, rsi: timespec
         mov     $228, %eax

@@ -1,11 +1,11 @@
-"""The functions by which a process reads its clocks: the vDSO, which the kernel puts into each.
+"""Patches the vDSO, the kernel-provided library through which a process reads its clocks.
 
-Whatever a program is written in, and however it is linked, it calls them there. A process whose wall clock is
-off has others in their place (`vdso.S`), in the room that is left behind them on their last page. Pages of a
-process are its own: no other one sees it. A child that is forked has them, too; a new program begins with the
-kernel's.
+Programs call the vDSO whatever their language and however they are linked. To skew a process's wall clock,
+replacement functions (`vdso.S`) are written to the unused end of the vDSO's last page, and the originals are
+made to jump there. The pages are copied on write, so no other process is affected. A forked child inherits
+the patch; an exec removes it.
 
-The processes stand still meanwhile (`ptrace`). Those of 32 bits have other functions, and are refused.
+The process is stopped during patching (`ptrace`). 32-bit processes have a different vDSO, and are refused.
 """
 
 from __future__ import annotations
@@ -43,13 +43,13 @@ CODE = bytes.fromhex(
     "f7f14889064889560831c0c3574885f6740931ffb8600000000f05e82d0000005f4885ff74144889074889d031d2b9e8"
     "03000048f7f14889470831c0c357e80a0000005f4885ff7403488907c34883ec1031ff4889e6e82effffff585ac3"
 )
-"""What `vdso.S` makes, but for its variables, which come first."""
+"""The machine code of `vdso.S`, without the variables that precede it."""
 VARIABLES = struct.Struct("<5q")
 _ENTRIES = {"__vdso_clock_gettime": 0, "__vdso_gettimeofday": 8, "__vdso_time": 16}
-"""Whose place is taken, and where in the code that is."""
+"""The vDSO functions that are replaced, and the offset of each replacement in `CODE`."""
 _DONE = 24
 _READING = range(CODE.index(b"\x4c\x2b\x05"), CODE.index(b"\x48\x03\x05") + 1)
-"""Where the code has looked at its first variable, and not yet at its last."""
+"""The offsets at which the code has read its first variable, but not yet its last."""
 
 _JUMP = struct.Struct("<Bi")
 _SYSCALL = b"\x0f\x05"
@@ -60,23 +60,23 @@ _ADDRESSES = struct.Struct("<QQ")
 
 
 class Unfit(Exception):
-    """The clock of this process, or of all on this machine, cannot be set off. The message says why."""
+    """An error raised when the clock of a process, or of any process on this machine, cannot be skewed."""
 
 
 class _Functions(NamedTuple):
-    """Of this kernel, as each process of 64 bits has them: places count from the first page's beginning."""
+    """The layout of this kernel's 64-bit vDSO. Offsets are relative to its first page."""
 
     image: bytes
     places: dict[str, int]
     room: int
-    """Where nothing is any more."""
+    """The offset of the unused space after the vDSO's contents."""
     syscall: int
-    """An instruction that calls the kernel."""
+    """The offset of a `syscall` instruction."""
 
 
 @cache
 def _functions() -> _Functions:
-    """Raises Unfit."""
+    """Return the layout of this kernel's vDSO. Raises Unfit if it cannot be patched."""
     if platform.machine() != "x86_64":
         raise Unfit(f"clock faults need x86-64, and this machine is {platform.machine()}")
     with open("/proc/self/maps") as maps:
@@ -95,7 +95,7 @@ def _functions() -> _Functions:
 
 
 def _parse(image: bytes) -> tuple[dict[str, int], int]:
-    """The functions of an ELF file as it is in memory, and its end."""
+    """Return the symbol offsets of an ELF image in memory, and the offset at which its contents end."""
     (headers,) = struct.unpack_from("<Q", image, 0x20)
     (count,) = struct.unpack_from("<H", image, 0x38)
     end, tables = 0, {}
@@ -116,8 +116,8 @@ def _parse(image: bytes) -> tuple[dict[str, int], int]:
 
 
 def missing() -> str | None:
-    """What keeps clocks from being set off on this machine, and what to do; None if nothing does. Tries it on
-    a process of its own."""
+    """Return why clock faults do not work on this machine, with the remedy, or None. Tests on a child
+    process."""
     child = os.fork()
     if child == 0:
         signal.pause()
@@ -133,7 +133,7 @@ def missing() -> str | None:
 
 
 def _scope() -> int:
-    """From where on the kernel lets processes be changed: ptrace(2) has the numbers."""
+    """Return Yama's ptrace_scope setting (ptrace(2)), or 0 if the kernel has no Yama."""
     try:
         with open("/proc/sys/kernel/yama/ptrace_scope") as file:
             return int(file.read())
@@ -152,7 +152,8 @@ def _forbidden(error: OSError) -> Unfit:
 
 
 def _base(process: int) -> int:
-    """Where the process has them. ProcessLookupError if it has ended, or is no program yet."""
+    """Return the address of the process's vDSO. Raises ProcessLookupError if it has exited or is in an
+    exec."""
     try:
         with open(f"/proc/{process}/auxv", "rb") as file:
             vector = file.read()
@@ -163,7 +164,7 @@ def _base(process: int) -> int:
     whole = vector[: len(vector) // _ADDRESSES.size * _ADDRESSES.size]
     entries: dict[int, int] = dict(_ADDRESSES.iter_unpack(whole))
     if _AT_PAGESZ not in entries:
-        raise ProcessLookupError(process)  # it is between two programs
+        raise ProcessLookupError(process)  # it is in the middle of an exec
     base = entries.get(_AT_SYSINFO_EHDR)
     if base is None:
         with open(f"/proc/{process}/comm") as name:
@@ -172,7 +173,7 @@ def _base(process: int) -> int:
 
 
 def _jumps() -> dict[int, bytes]:
-    """What is written over the functions' beginnings, by place."""
+    """Return the jump instructions that overwrite the start of the vDSO's functions, by offset."""
     functions = _functions()
     code = functions.room + VARIABLES.size
     return {
@@ -182,22 +183,23 @@ def _jumps() -> dict[int, bytes]:
 
 
 def beginnings(process: int) -> bytes:
-    """Of the functions that it has now. ProcessLookupError if it has ended."""
+    """Return the first bytes of each clock function in the process. Raises ProcessLookupError if it has
+    exited."""
     base = _base(process)
     return b"".join(ptrace.read(process, base + place, len(jump)) for place, jump in _jumps().items())
 
 
 def is_off(process: int) -> bool:
-    """Whether they are ours. ProcessLookupError if it has ended."""
+    """Return whether the process's vDSO is patched. Raises ProcessLookupError if it has exited."""
     return beginnings(process) == b"".join(_jumps().values())
 
 
 def set_off(process: int, skew: Skew, since_ns: int) -> None:
-    """Have its wall clock be so wrong, as if that had begun then.
+    """Stop the process and skew its wall clock, as if `skew` had been applied at `since_ns`.
 
-    Raises Unfit, and ProcessLookupError if it has ended.
+    Raises Unfit, or ProcessLookupError if the process has exited.
     """
-    _functions()  # or no process is touched
+    _functions()  # raise Unfit before touching the process
     try:
         with ptrace.still(process) as threads:
             for thread in threads:
@@ -211,7 +213,8 @@ def set_off(process: int, skew: Skew, since_ns: int) -> None:
 
 
 def _is_amid(thread: int, process: int) -> bool:
-    """Whether it is about to go on in the middle of what is written over, or of what reads it."""
+    """Return whether the thread is stopped inside the bytes to be overwritten, or while reading the
+    variables."""
     place = ptrace.registers(thread)[RIP] - _base(process)
     code = _functions().room + VARIABLES.size
     return any(
@@ -224,7 +227,7 @@ def _is_amid(thread: int, process: int) -> bool:
 
 
 def put(process: int, thread: int, skew: Skew, since_ns: int) -> None:
-    """The same, to a process that stands still, by one of its threads."""
+    """Write the patch for `skew` into a stopped process, through one of its threads."""
     base, functions = _base(process), _functions()
     variables = VARIABLES.pack(
         since_ns,
@@ -239,24 +242,24 @@ def put(process: int, thread: int, skew: Skew, since_ns: int) -> None:
 
 
 def set_right(process: int) -> None:
-    """Have it read its clock by the kernel's own functions again. ProcessLookupError if it has ended."""
+    """Stop the process and restore its original vDSO functions. Raises ProcessLookupError if it has
+    exited."""
     with ptrace.still(process) as threads:
         put_back(process, threads[0])
 
 
 def put_back(process: int, thread: int) -> None:
-    """The same, to a process that stands still, by one of its threads."""
+    """Restore the original vDSO functions of a stopped process, through one of its threads."""
     base, functions = _base(process), _functions()
     for place, jump in _jumps().items():
         ptrace.write(thread, base + place, functions.image[place : place + len(jump)])
 
 
 def ask(process: int) -> tuple[int, int]:
-    """What time it is by the process's wall clock, and by this one's, in nanoseconds: its first thread is had
-    to look.
+    """Return the process's wall clock and this process's, in nanoseconds.
 
-    It looks on a stack of its own: those of some languages have no room. Raises ProcessLookupError, if it has
-    ended.
+    The process's main thread is made to call clock_gettime. It does so on a temporary stack, because the
+    stacks of some languages have no spare room. Raises ProcessLookupError if the process has exited.
     """
     base, functions = _base(process), _functions()
     code = base + functions.room + VARIABLES.size

@@ -1,7 +1,7 @@
-"""Waits until a time of day, which the kernel would end by the machine's clock.
+"""Times out futex waits with a wall-clock deadline, which the kernel compares with the unskewed clock.
 
-A program whose clock is an hour ahead asks to be woken in an hour and a millisecond. Without help it hangs,
-as it would on no real machine.
+A program whose clock is an hour ahead, and that waits for a millisecond, asks to be woken in an hour and a
+millisecond. Without this module it would hang, which it would not on a real machine.
 """
 
 from __future__ import annotations
@@ -14,20 +14,20 @@ from pathlib import Path
 from splitbrain.harness.worlds.clocks import ptrace
 
 _FUTEX, _RESTART_SYSCALL = 202, 219
-"""A wait that has stood still once goes on as the latter, with the same arguments."""
+"""System call numbers. A wait that was stopped once continues as restart_syscall, with the same arguments."""
 _WAIT_BITSET, _PRIVATE, _CLOCK_REALTIME, _MATCH_ANY = 9, 128, 256, 0xFFFFFFFF
 _INTERRUPTED = -516 & ptrace.NOTHING
-"""ERESTART_RESTARTBLOCK: nobody has woken the thread, and it will go on waiting."""
+"""ERESTART_RESTARTBLOCK: the thread was not woken, and will resume its wait."""
 _TIMESPEC = struct.Struct("qq")
 
 
 def overdue(process: int, now_ns: int) -> list[int]:
-    """The threads that wait for a time before `now_ns`. Raises ProcessLookupError."""
+    """Return the threads that wait for a deadline before `now_ns`. Raises ProcessLookupError."""
     return [thread for thread in ptrace.threads(process) if _is_overdue(thread, now_ns)]
 
 
 def end(thread: int, now_ns: int) -> None:
-    """Have the thread's wait time out, if it is still overdue. Nobody may be following the thread."""
+    """Make the thread's wait return ETIMEDOUT, if it is still overdue. The thread must not be traced."""
     with suppress(ProcessLookupError), ptrace.held(thread):
         registers = ptrace.registers(thread)
         if registers[ptrace.RAX] == _INTERRUPTED and _is_overdue(thread, now_ns):
@@ -36,7 +36,7 @@ def end(thread: int, now_ns: int) -> None:
 
 
 def _is_overdue(thread: int, now_ns: int) -> bool:
-    with suppress(OSError, ValueError, struct.error):  # it has ended, or is in no system call
+    with suppress(OSError, ValueError, struct.error):  # it has exited, or is not in a system call
         words = Path(f"/proc/{thread}/syscall").read_text().split()
         call, _, operation, _, until, _, bitset = (int(word, 0) for word in words[:7])
         if (

@@ -1,22 +1,22 @@
-"""What every world must do, tested from outside: one check for each promise of `Cluster`.
+"""The conformance suite for worlds: one black-box check for each guarantee of `Cluster`.
 
-A world is tested by running every check that applies to it:
+To test a world, run every check that applies to it:
 
     @pytest.mark.parametrize("check", conformance.checks_of(MyWorld()), ids=str)
     def test_it_conforms(check, tmp_path):
         world = MyWorld()
         world.run(check(world, tmp_path))
 
-Each check opens a cluster of three nodes of its own and closes it. A broken promise is an AssertionError.
+Each check opens its own three-node cluster and closes it. A violated guarantee raises AssertionError.
 
-How it looks: a probe, a small Python program, runs as the node's process. The check talks to it as a client
-does, and has it send datagrams to other nodes, keep streams to them, write files, fork daemons, or die. So
-nothing is believed that the world says about itself. A world whose nodes cannot run `PROBE` brings a program
-that answers the same requests, as `harness.worlds.sim.probe` does.
+The nodes run a probe, a small Python program. A check connects to it like a client, and makes it send
+datagrams to other nodes, hold connections, write files, fork daemons, or exit. The checks therefore do not
+rely on what the world reports about itself. A world whose nodes cannot run `PROBE` supplies a program that
+handles the same requests, as `harness.worlds.sim.probe` does.
 
-That something does not arrive is shown by datagrams, of which a cut may let through none, sent before others
-that must arrive; TCP would hide what is lost in one direction only. Where only time can show that nothing
-happens, `SILENCE_SECONDS` is that time.
+To show that a link is cut, a check sends datagrams over it, and then others that must arrive. TCP would hide
+in which direction packets are lost. Where only waiting can show that nothing happens, a check waits for
+`SILENCE_SECONDS`.
 """
 
 from splitbrain.harness.worlds.conformance import clients, links, machines, processes

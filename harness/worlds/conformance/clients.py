@@ -1,4 +1,4 @@
-"""What every world must do with clients that open sockets of their own."""
+"""Conformance checks for clients that open their own sockets (`Cluster.client`)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, PROBE_PORT, P
 
 
 class Blocking:
-    """A client as most libraries are: it dials an address that it is told, and blocks."""
+    """A blocking client of the probe, which dials the given address as most client libraries do."""
 
     def __init__(self, address: str) -> None:
         self._socket = socket.create_connection((address, PROBE_PORT), timeout=suite.PATIENCE_SECONDS)
@@ -41,7 +41,7 @@ class Blocking:
 
 
 class Coroutines:
-    """The same as coroutines."""
+    """An async client of the probe."""
 
     def __init__(self, address: str) -> None:
         self._address = address

@@ -1,4 +1,4 @@
-"""What every world must do with links: cut them, and shape them."""
+"""Conformance checks for network faults: cuts, shapes and connection resets."""
 
 from __future__ import annotations
 
@@ -148,22 +148,26 @@ async def ten_milliseconds_are_ten_and_links_that_are_not_shaped_pay_nothing(pro
 
 
 async def _settles_at(probes: Probes, name: str, expected_ms: float, within: float) -> None:
-    """A machine that is busy with something else makes times longer, for as long as it is."""
+    """Wait until the round-trip time is within `within` ms of `expected_ms`. Retrying allows for a busy
+    machine."""
     deadline = asyncio.get_running_loop().time() + suite.PATIENCE_SECONDS
     while abs((took := await _round_trip_ms(probes, name)) - expected_ms) > within:
         assert asyncio.get_running_loop().time() < deadline, f"{took:.3f} ms, not {expected_ms:.3f} ms"
 
 
 async def _round_trip_ms(probes: Probes, name: str) -> float:
-    """How long n1 waits for an answer over the stream of that name, when nothing else is in the way."""
+    """Return the 10th percentile of 50 round-trip times over n1's connection `name`."""
     times: list[float] = await probes.ask("n1", "time_exchanges", name, 50)
     return statistics.quantiles(times, n=10)[0]
 
 
 @check("loss", "duplication", "delay")
 async def streams_lose_nothing_to_a_shape(probes: Probes) -> None:
-    """TCP doubles its pause after each loss. Six losses in a row outlast any patience, and one run in seventy
-    has them. So the link is healed for a message that is overdue, but few may need that."""
+    """Check that every message gets through a TCP connection over a lossy link.
+
+    TCP doubles its retransmission timeout after each loss. Six losses in a row exceed any timeout here, and
+    occur in one run of seventy. So the link is healed for an overdue message, but only a few may need that.
+    """
     await probes.start("n1", "n2")
     assert await probes.dials("n1", "s", "n2")
     lossy = {("n1", "n2"): Shape(lost=0.3, twice=0.3, late=0.3)}
@@ -184,7 +188,8 @@ async def streams_lose_nothing_to_a_shape(probes: Probes) -> None:
 
 @check("delay")
 async def a_long_message_arrives_whole_over_a_shaped_link(probes: Probes) -> None:
-    """Senders leave checksums and segments to whatever carries their packets."""
+    """Check that a shaped link handles checksum and segmentation offloads, which senders leave to the
+    network."""
     await probes.start("n1", "n2")
     assert await probes.dials("n1", "s", "n2")
     await probes.cluster.shape({("n1", "n2"): Shape(latency_ms=1.0), ("n2", "n1"): Shape(latency_ms=1.0)})
@@ -221,7 +226,8 @@ async def a_shape_of_links_that_are_not_there_is_an_error_and_changes_nothing(pr
 
 @check("corruption", "commands")
 async def damaged_datagrams_are_thrown_away(probes: Probes) -> None:
-    """Few may have their wrong bit where it does no harm, as in the sender's hardware address."""
+    """Check that the receiver drops corrupted datagrams. A few survive, with a flipped bit in the source
+    MAC."""
     await probes.start("n1", "n2")
     before, long = await _wrong_checksums(probes, "n2"), "damaged " * 12
     await probes.cluster.shape({("n1", "n2"): Shape(corrupted=1.0)})
@@ -238,7 +244,7 @@ async def damaged_datagrams_are_thrown_away(probes: Probes) -> None:
 
 
 async def _wrong_checksums(probes: Probes, node: str) -> int:
-    """How many datagrams the node's kernel has thrown away for theirs."""
+    """Return how many datagrams the node's kernel has dropped because of a bad checksum."""
     told = (await probes.cluster.run(node, ["cat", "/proc/net/snmp"])).check().stdout.decode()
     names, counts = (line.split() for line in told.splitlines() if line.startswith("Udp:"))
     return int(dict(zip(names, counts, strict=True))["InCsumErrors"])
@@ -312,7 +318,7 @@ async def a_reset_ends_the_streams_that_stand_and_no_others(probes: Probes) -> N
 
 
 async def _counts(probes: Probes, tag: str) -> dict[Link, int]:
-    """How many of so many datagrams arrive on each link."""
+    """Send `DATAGRAMS` datagrams over each link, and return how many arrive on each."""
     for a, b in ALL_LINKS:
         await probes.ask(a, "send", probes.cluster.address(b), tag + a, DATAGRAMS)
     await asyncio.sleep(suite.SILENCE_SECONDS)

@@ -1,4 +1,4 @@
-"""What every world must do with machines: cut their power, set their clocks off, and harm their disks."""
+"""Conformance checks for power cuts, crash points, clock faults and disk faults."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ async def a_trap_cuts_the_power_exactly_at_its_step(probes: Probes) -> None:
 
 
 async def _left_by_a_trap(probes: Probes, step: CrashStep) -> str:
-    """Of a "y" that was to be made safe then."""
+    """Append "y" and sync it with a crash point at `step`. Return what is left of the "y" after a restart."""
     sprung = asyncio.Event()
     await probes.ask("n1", "append", "x")
     assert await probes.ask("n1", "sync") is None, "a trap springs once"
@@ -193,7 +193,7 @@ async def a_clock_that_drifts_is_further_off_the_longer_it_does(probes: Probes) 
 
 
 async def _clocks(probes: Probes) -> list[list[float]]:
-    """Of each node that was started: the monotonic clock, and the wall clock."""
+    """Return the monotonic and the wall clock of n1 and of n2."""
     return [await probes.ask(node, "clocks") for node in ("n1", "n2")]
 
 

@@ -1,4 +1,4 @@
-"""What every world must do with processes: start, stop, kill and pause them, and run commands."""
+"""Conformance checks for processes: start, stop, kill, pause, commands and resource limits."""
 
 from __future__ import annotations
 
@@ -259,7 +259,7 @@ async def kill_catches_up_with_processes_that_keep_forking(probes: Probes) -> No
 
 
 async def _hops(probes: Probes) -> int:
-    """How many processes one that runs away has been so far."""
+    """Return how many times the runaway process on n1 has forked so far."""
     try:
         return len(await probes.cluster.read("n1", "data/hops"))
     except FileNotFoundError:
@@ -351,7 +351,7 @@ async def pausing_a_node_where_nothing_runs_is_an_error(probes: Probes) -> None:
     await probes.cluster.resume("n1")
 
 
-# --- Scarcity
+# --- Resource limits
 
 
 @check("few descriptors", "little memory")

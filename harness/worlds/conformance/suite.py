@@ -1,4 +1,4 @@
-"""The conformance suite's tools: what a check is, the probe, and how checks talk to it."""
+"""The conformance suite's infrastructure: the check registry, the probe program and its client."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ ALL_LINKS: tuple[Link, ...] = tuple((a, b) for a in NODES for b in NODES if a !=
 
 SILENCE_SECONDS = 0.3
 PATIENCE_SECONDS = 10.0
-"""How long what must happen may take on a busy machine."""
+"""The timeout for anything that must happen. It allows for a busy machine."""
 
 POWER_CUTS = 12
-"""So many times is tried what is up to chance."""
+"""How often a check repeats a fault whose outcome is random."""
 DATAGRAMS = 20
 
 EXACT_MS = 0.5
-"""So exact is a latency of 10 ms."""
+"""The tolerance for a link with a latency of 10 ms."""
 NOTHING_MS = 0.1
-"""So exact is none."""
+"""The tolerance for a link without added latency."""
 
 PROBE_PORT = 7000
 DAEMON_PORT = 7003
@@ -190,22 +190,25 @@ serve_each(clients, answer)
 
 
 PROBE_ARGUMENTS = ("-S", "-c", PROBE)
-"""Of a node's Python."""
+"""The arguments that make a node's Python run the probe."""
 
 
 @dataclass(frozen=True)
 class Check:
-    """One promise. Calling it tests it; `probe` is how the probe is started on the nodes, where that is not
-    by their Python."""
+    """A test of one guarantee of `Cluster`.
+
+    `await check(world, directory)` opens a cluster, runs the test, and closes the cluster. The optional
+    `probe` is the command that starts the probe, for nodes that cannot run `PROBE` with their Python.
+    """
 
     name: str
     needs: frozenset[str]
-    """The capabilities without which it does not apply."""
+    """The capabilities that a world must have for this check to apply."""
     body: Callable[[Probes], Awaitable[None]]
 
     @property
     def closes(self) -> bool:
-        """Whether it closes the cluster, so that nobody can have it after this check."""
+        """Whether the check closes its cluster, so that later checks cannot reuse it."""
         return self.name.startswith("closing")
 
     def __str__(self) -> str:
@@ -220,19 +223,19 @@ class Check:
 
 
 CHECKS: list[Check] = []
-"""Every check there is."""
+"""All registered checks."""
 
 
 def checks_of(world: World, besides: Set[str] = frozenset()) -> list[Check]:
-    """Those that apply to the world. That it refuses what it cannot do is a check as well.
+    """Return the checks that apply to the world. One of them tests that it refuses unsupported faults.
 
-    `besides`: what it can do here beyond its own capabilities, if it is a `worlds.Varied`.
+    `besides` adds capabilities to `world.capabilities`. For a `worlds.Varied`, pass `world.besides()`.
     """
     return [one for one in CHECKS if one.needs <= world.capabilities | besides]
 
 
 def check(*needs: str) -> Callable[[Callable[[Probes], Awaitable[None]]], None]:
-    """A check, which applies to worlds that can do all of this."""
+    """Return a decorator that registers a check for worlds that have all the capabilities in `needs`."""
 
     def add(body: Callable[[Probes], Awaitable[None]]) -> None:
         name = getattr(body, "__name__")  # noqa: B009 (Callable has no __name__)
@@ -242,7 +245,7 @@ def check(*needs: str) -> Callable[[Callable[[Probes], Awaitable[None]]], None]:
 
 
 class Probes:
-    """The probes on a cluster's nodes, as a client sees them."""
+    """A client that starts the probe on a cluster's nodes and sends it requests."""
 
     def __init__(self, cluster: Cluster, probe: Sequence[str] | None = None) -> None:
         self.cluster = cluster
@@ -250,14 +253,15 @@ class Probes:
         self._rounds = 0
 
     async def start(self, *nodes: str, arguments: Sequence[str] = ()) -> None:
-        """Start probes and wait until they serve. On all nodes if none are named."""
+        """Start the probe on the given nodes, by default on all, and wait until it serves requests."""
         for node in nodes or NODES:
             probe = self._probe or [*self.cluster.python(node), *PROBE_ARGUMENTS]
             await self.cluster.start(node, [*probe, *arguments], {"PROBE_OF": node})
         await asyncio.gather(*(self.ask(node, "pid") for node in nodes or NODES))
 
     async def ask(self, node: str, *request: Any, port: int = PROBE_PORT) -> Any:
-        """One request; waits for the server to come up, and fails if none does."""
+        """Send one request to the node's probe and return the response. Retries a refused connection until
+        the timeout."""
         async with asyncio.timeout(PATIENCE_SECONDS):
             while True:
                 try:
@@ -267,7 +271,8 @@ class Probes:
                     await asyncio.sleep(0.01)
 
     async def dials(self, node: str, name: str, other: str) -> bool:
-        """Whether a stream can be opened between two nodes. The first attempt may be lost on the way."""
+        """Have `node` open a connection called `name` to `other`, retrying until the timeout. Return whether
+        it could."""
         address = self.cluster.address(other)
         deadline = asyncio.get_running_loop().time() + PATIENCE_SECONDS
         while not await self.ask(node, "dial", name, address):
@@ -279,6 +284,7 @@ class Probes:
     async def stream(
         self, node: str, port: int = PROBE_PORT
     ) -> AsyncIterator[tuple[asyncio.StreamReader, asyncio.StreamWriter]]:
+        """Open a client connection to the node for the duration of the block."""
         reader = asyncio.StreamReader()
         transport, protocol = await self.cluster.connect(
             lambda: asyncio.StreamReaderProtocol(reader), node, port
@@ -290,6 +296,7 @@ class Probes:
             transport.abort()
 
     async def refuses(self, node: str, port: int = PROBE_PORT) -> bool:
+        """Return whether the node refuses a connection to the port."""
         try:
             async with self.stream(node, port):
                 return False
@@ -297,7 +304,7 @@ class Probes:
             return True
 
     async def is_silent(self, node: str) -> bool:
-        """Whether nothing answers, not even to say that it is not there."""
+        """Return whether a connection attempt to the node gets no response at all, not even a refusal."""
         try:
             async with asyncio.timeout(SILENCE_SECONDS):
                 await self.refuses(node)
@@ -306,9 +313,9 @@ class Probes:
         return False
 
     async def links_that_pass(self, at_least: Collection[Link]) -> set[Link]:
-        """The links on which datagrams arrive, found by sending some on each.
+        """Send datagrams over every link, and return the links on which they arrive.
 
-        Waits for those of `at_least`, as long as patience lasts, and then a while for any other.
+        Waits up to `PATIENCE_SECONDS` for the links in `at_least`, and then `SILENCE_SECONDS` for any others.
         """
         self._rounds += 1
         tag = f"round {self._rounds} from "

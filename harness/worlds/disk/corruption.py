@@ -1,12 +1,12 @@
-"""What a disk does to data that were safe on it: a bit changes, or a sector turns up in another one's place.
+"""Corrupts durable data: flips a bit, or moves a sector to the wrong place.
 
-    python corruption.py (rot | misdirect) FOLDER PATTERN...
+    python corruption.py (rot | misdirect) DIRECTORY PATTERN...
 
-Does it to one of the folder's files that one of the patterns matches, for good, and says what; nothing, if
-there is none that is long enough. This text alone runs on any node that has a Python.
+It permanently damages one file in the directory that matches a pattern, and prints what it did. It prints
+nothing if no file is long enough. The file is self-contained, so its source runs on any node that has Python.
 
-What was preallocated and never written is left alone, and so is a file's end by misdirected sectors: a log
-cannot tell it from a write that a power cut has torn.
+Preallocated space that was never written is left alone. Misdirection also spares the end of a file, where a
+log could not distinguish it from a write that a power cut has torn.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ BLOCK_BYTES = 1 << 20
 
 
 def rot(path: str, size: int) -> str | None:
-    """Change one of so many bytes, by a bit."""
+    """Flip one bit in the first `size` bytes of the file. Return a description, or None if `size` is 0."""
     if not size:
         return None
     at = random.randrange(size)
@@ -35,7 +35,8 @@ def rot(path: str, size: int) -> str | None:
 
 
 def misdirect(path: str, size: int) -> str | None:
-    """Move one of so many bytes' sectors to where another is."""
+    """Move one sector in the first `size` bytes over another, and zero its place. Return a description, or
+    None."""
     sectors = (size - TAIL_BYTES) // SECTOR_BYTES
     if sectors < 2:
         return None
@@ -53,10 +54,10 @@ def _put(file: int, at: int, data: bytes) -> None:
 
 
 def _written(path: str) -> int:
-    """How many bytes there are up to the last that is not zero, or to a whole block of zeros.
+    """Return the length of the file's data, without trailing zeros. The scan stops at the first all-zero
+    block.
 
-    etcd has 64 MB preallocated for a few KB. To read them all takes seconds, in which its disk does nothing
-    else.
+    etcd preallocates 64 MB for a few KB. Reading all that would block its disk for seconds.
     """
     written = 0
     with open(path, "rb") as file:

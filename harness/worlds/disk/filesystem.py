@@ -1,8 +1,8 @@
-"""A folder as a file system: what the kernel asks for (`fuse`) is done in it, and what may be undone
-remembered (`unsynced`).
+"""A pass-through FUSE file system that records how to undo each unsynced change (`unsynced`).
 
-The folder is the current directory of the thread that answers: all paths are relative to it. Names that are
-gone, and may come back, have their files in another one beside it, `GRAVES`.
+The backing directory is the working directory of the serving thread, and all paths are relative to it. A file
+whose removal is not yet durable is kept in the sibling directory `GRAVES`, so that a power cut can restore
+it.
 """
 
 from __future__ import annotations
@@ -37,24 +37,27 @@ _ALLOCATE = struct.Struct("<8xQQI4x")
 
 
 class _File:
-    """A file or folder that the kernel has asked for."""
+    """A file or directory that the kernel has looked up."""
 
     __slots__ = ("content", "graves", "handle", "last", "names", "number", "opened")
 
     def __init__(self, number: int) -> None:
         self.number = number
         self.names: list[tuple[_File, str]] = []
-        """Each with the folder that it is in; the root has none, nor has a file that is gone for good."""
+        """The file's links, as (directory, name). Empty for the root, and for a file that is durably
+        deleted."""
         self.graves = 0
-        """How many of them it has only so that it can come back."""
+        """How many of `names` are hidden links, which exist only so that a removal can be undone."""
         self.handle = -1
         self.opened = 0
         self.content = Content()
         self.last = 0
-        """The number of what last happened to a name of it, or in it."""
+        """The number of the last directory operation that affected this file, or an entry of this
+        directory."""
 
     def path(self) -> str:
-        """Raises OSError if it is gone for good, and only open."""
+        """Return the file's path in the backing directory. Raises OSError if it is deleted and merely still
+        open."""
         if self.number == fuse.ROOT:
             return "."
         if not self.names:
@@ -70,17 +73,17 @@ class _File:
 
 
 class Folder:
-    """Belongs to its thread."""
+    """The handlers of FUSE requests for one backing directory. Use it only on the serving thread."""
 
     def __init__(self) -> None:
         self._names = Names()
         self._files: dict[int, _File] = {}
-        """By the kernel's number."""
+        """The known files, by FUSE node id."""
         self._known: dict[int, _File] = {}
-        """By inode."""
+        """The known files, by backing inode number."""
         self._numbers = fuse.ROOT
         self._listings: dict[int, list[tuple[str, int, int]]] = {}
-        """Of each folder that is open."""
+        """The entries of each open directory, by handle."""
         self._forget()
         self.answers: fuse.Answers = {
             fuse.LOOKUP: self._look_up,
@@ -108,10 +111,10 @@ class Folder:
             fuse.FALLOCATE: self._allocate,
         }
 
-    # --- What becomes of all of it
+    # --- Durability
 
     def close(self) -> None:
-        """The kernel has nothing open any more."""
+        """Close all backing files, after the FUSE session has ended."""
         for file in self._files.values():
             if file.handle >= 0:
                 os.close(file.handle)
@@ -119,7 +122,7 @@ class Folder:
         self._listings.clear()
 
     def lose(self, random: Random) -> None:
-        """Only what a power cut leaves is there. Nothing is open."""
+        """Roll the directory back to a state that a power cut could leave. No file may be open."""
         some = random.random() < 0.5
         for file in self._files.values():
             if file.content and file.names:
@@ -129,19 +132,22 @@ class Folder:
         self._forget()
 
     def settle(self) -> None:
-        """All of it is safe, and somebody else may change it: other files may get these inodes. Nothing is
-        open."""
+        """Make all changes durable and forget all inodes, so that other programs may modify the directory.
+
+        No file may be open.
+        """
         self._names.sync(self._names.number)
         self._forget()
 
     def sync(self, node: int, until: float) -> None:
-        """What was done to the file, or in the folder, until then is safe."""
+        """Make durable the file's writes up to the time `until`, and the directory operations that affected
+        it."""
         file = self._file(node)
         file.content.sync(until)
         self._names.sync(file.last)
 
     def drop(self, node: int) -> None:
-        """A flush of the file has failed."""
+        """Mark the file's unsynced writes as lost, after a failed fsync."""
         self._file(node).content.drop()
 
     def _file(self, node: int) -> _File:
@@ -151,20 +157,20 @@ class Folder:
             raise OSError(errno.ESTALE, "it is gone for good") from None
 
     def _forget(self) -> None:
-        """The kernel's numbers mean nothing any more, but for the root's."""
+        """Invalidate all FUSE node ids except the root's."""
         self._files = {fuse.ROOT: _File(fuse.ROOT)}
         self._known.clear()
 
     # --- Names
 
     def _name(self, request: Request, start: int = 0) -> tuple[_File, str, str]:
-        """The folder, the name in it that is in the request's body, and its path."""
+        """Return the directory, name and path of the entry that the request refers to."""
         folder = self._file(request.node)
         name = _text(request.body, start)
         return folder, name, f"{folder.path()}/{name}"
 
     def _named(self, folder: _File, name: str) -> tuple[_File, bytes]:
-        """What has this name, and how the kernel is told of it."""
+        """Look up `name` in the directory, and return the file and its encoded FUSE entry."""
         status = os.lstat(f"{folder.path()}/{name}")
         file = self._known.get(status.st_ino)
         if file is None:
@@ -181,7 +187,8 @@ class Folder:
         return self._named(folder, name)[1]
 
     def _made(self, request: Request, folder: _File, name: str, path: str) -> tuple[_File, bytes]:
-        """Something was made, and has this name."""
+        """Set the owner of a new entry and record how to undo its creation. Return the file and its FUSE
+        entry."""
         if (request.uid, request.gid) != (os.geteuid(), os.getegid()):
             os.lchown(path, request.uid, request.gid)
         remove = os.rmdir if stat.S_ISDIR(os.lstat(path).st_mode) else os.unlink
@@ -228,7 +235,7 @@ class Folder:
     def _lay_aside(
         self, folder: _File, name: str, path: str
     ) -> tuple[Callable[[], object], Callable[[], object]]:
-        """The file loses this name; what gives it back, and what ends that."""
+        """Move a link to `GRAVES`. Return one function that restores it, and one that deletes it for good."""
         file, _ = self._named(folder, name)
         inode = os.lstat(path).st_ino
         with suppress(FileExistsError):
@@ -256,7 +263,7 @@ class Folder:
         return b""
 
     def _empty(self, path: str) -> Callable[[], object]:
-        """Remove a folder, which is empty; what gives it back."""
+        """Remove an empty directory, and return a function that recreates it."""
         status = os.lstat(path)
         os.rmdir(path)
         if (folder := self._known.pop(status.st_ino, None)) is not None:  # another one may get this number
@@ -305,7 +312,8 @@ class Folder:
 
     @contextmanager
     def _opened(self, file: _File) -> Iterator[int]:
-        """The file's handle: the one that is open, or one for this alone."""
+        """Yield a descriptor of the backing file. It is closed afterwards, unless the kernel has the file
+        open."""
         if file.handle < 0:
             file.handle = os.open(file.path(), os.O_RDWR | os.O_CLOEXEC | os.O_NOFOLLOW)
         try:
@@ -338,7 +346,7 @@ class Folder:
         return b""
 
     def _end(self, file: _File) -> None:
-        """If it has no name and is not open, nobody will ask for it any more."""
+        """Forget the file if it has no links and is not open, since the kernel cannot refer to it again."""
         if not file.names and not file.opened and file.number != fuse.ROOT:
             del self._files[file.number]
 
@@ -347,7 +355,8 @@ class Folder:
         return os.pread(self._file(request.node).handle, size, offset)
 
     def write(self, request: Request, most: int | None = None) -> bytes:
-        """No more than so many bytes, as where there is no room for all."""
+        """Handle a WRITE request. `most` limits the bytes written, to simulate a short write on a full
+        disk."""
         offset, size = _WRITE.unpack_from(request.body)
         size = size if most is None else min(size, most)
         file = self._file(request.node)
@@ -356,7 +365,7 @@ class Folder:
         return _WRITTEN.pack(written, 0)
 
     def _allocate(self, request: Request) -> bytes:
-        """Longer, and no more: nothing is kept free for anybody."""
+        """Handle a FALLOCATE request by extending the file. No space is reserved."""
         offset, length, mode = _ALLOCATE.unpack_from(request.body)
         file = self._file(request.node)
         if mode:
@@ -393,7 +402,7 @@ class Folder:
             os.utime(file.path(), ns=times, follow_symlinks=False)
         return file.attributes()
 
-    # --- Folders
+    # --- Directories
 
     def _open_folder(self, request: Request) -> bytes:
         handle = max(self._listings, default=0) + 1
@@ -416,5 +425,5 @@ class Folder:
 
 
 def _text(body: memoryview, start: int) -> str:
-    """What is there, up to a zero."""
+    """Decode the NUL-terminated string at offset `start`."""
     return os.fsdecode(bytes(body[start:]).partition(b"\0")[0])

@@ -1,12 +1,11 @@
-"""The kernel's file system protocol (FUSE, version 7, as in <linux/fuse.h>), spoken without a library.
+"""A minimal implementation of the kernel's FUSE protocol (version 7, <linux/fuse.h>), without libfuse.
 
-A mount is a file descriptor: the kernel's requests are read from it, and answers are written to it. Where
-somebody may open /dev/fuse and has a mount namespace of their own, that needs no other right, and it needs
-nothing to be installed on a node.
+A mount is a file descriptor, from which requests are read and to which responses are written. A process needs
+only access to /dev/fuse and its own mount namespace, and nothing has to be installed on the node.
 
-A request has a number, a node (the kernel's word for a file: 1 is the root, and the others get their numbers
-from us), and a body of its own kind. What nobody answers, as requests for extended attributes, the kernel
-hears of once, and does without.
+A request has a unique number, an opcode, a body, and a node id. The id identifies a file: 1 is the root, and
+the file system assigns the others. Unsupported requests, such as those for extended attributes, get ENOSYS,
+after which the kernel stops sending them.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ from splitbrain.harness.worlds import linux
 
 DEVICE = "/dev/fuse"
 ROOT = 1
-"""The number of the node that is mounted."""
+"""The node id of the root directory."""
 
 LOOKUP, GETATTR, SETATTR, READLINK, SYMLINK = 1, 3, 4, 5, 6
 MKNOD, MKDIR, UNLINK, RMDIR, RENAME, LINK = 8, 9, 10, 11, 12, 13
@@ -35,21 +34,21 @@ OPENDIR, READDIR, RELEASEDIR, FSYNCDIR = 27, 28, 29, 30
 CREATE, FALLOCATE, RENAME2 = 35, 43, 45
 _INIT = 26
 _UNANSWERED = (2, 36, 38, 42)
-"""FORGET, INTERRUPT, DESTROY and BATCH_FORGET."""
+"""The requests that get no response: FORGET, INTERRUPT, DESTROY and BATCH_FORGET."""
 
 SET_MODE, SET_UID, SET_GID, SET_SIZE, SET_ATIME, SET_MTIME, SET_ATIME_NOW, SET_MTIME_NOW = (
     *(1 << bit for bit in range(6)),
     1 << 7,
     1 << 8,
 )
-"""What a SETATTR is to change."""
+"""The flags that select which attributes a SETATTR changes."""
 
 _WRITE_BYTES_MAX = 1 << 17
 _REQUEST_BYTES_MAX = _WRITE_BYTES_MAX + 4096
 _MINOR = 31
 _BIG_WRITES, _ASYNC_READ, _PARALLEL_FOLDERS, _CACHE_LINKS = 1 << 5, 1 << 0, 1 << 18, 1 << 23
 _VALID_SECONDS = 1
-"""How long the kernel may believe names and sizes: somebody may write to the folder beneath."""
+"""How long the kernel may cache names and attributes. Other processes may write to the backing directory."""
 
 _REQUEST = struct.Struct("<IIQQIIIHH")
 _ANSWER = struct.Struct("<IiQ")
@@ -64,7 +63,7 @@ _STATFS = struct.Struct("<QQQQQIIII24x")
 
 
 def missing() -> str | None:
-    """Why nobody here can mount anything of theirs, and what to do about it; None if this process can."""
+    """Return why this process cannot mount a FUSE file system, with the remedy, or None if it can."""
     try:
         os.close(os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC))
     except FileNotFoundError:
@@ -74,7 +73,7 @@ def missing() -> str | None:
     except OSError as error:
         return f"{DEVICE} cannot be opened: {error.strerror}. Load its module: sudo modprobe fuse"
     child = os.fork()
-    if child == 0:  # its mounts go with it
+    if child == 0:  # a child, so that the test mount disappears with it
         try:
             linux.unshare(linux.CLONE_NEWNS)
             linux.mount("none", "/", None, linux.MS_REC | linux.MS_PRIVATE)
@@ -88,34 +87,34 @@ def missing() -> str | None:
 
 
 class Request(NamedTuple):
-    """What the kernel wants."""
+    """A FUSE request from the kernel."""
 
     node: int
     uid: int
     gid: int
     body: memoryview
-    """Gone after the answer."""
+    """A view of the read buffer, valid only until the handler returns."""
 
 
 class Later(NamedTuple):
-    """An answer that takes its time."""
+    """A response that is delayed by `seconds`."""
 
     seconds: float
     finish: Callable[[], bytes]
-    """Does what is to be done then, and gives the body."""
+    """The function that completes the request after the delay, and returns the response body."""
 
 
 Answers = Mapping[int, Callable[[Request], bytes | Later]]
-"""By kind of request, what gives the answer's body. An OSError is an answer, too."""
+"""The handler for each opcode. It returns the response body, or raises OSError for an error response."""
 
 
 class Session:
-    """One mount, from its beginning to its end."""
+    """One mounted FUSE file system, and the loop that serves its requests."""
 
     def __init__(self, target: str, answers: Answers) -> None:
-        """Mount on a folder. Raises OSError.
+        """Mount the file system on the directory `target`. Raises OSError.
 
-        Only the kernel judges who may do what, by modes and owners, as with any disk.
+        The kernel checks permissions by mode and owner, as for any disk.
         """
         self._answers = answers
         self._buffer = bytearray(_REQUEST_BYTES_MAX)
@@ -130,15 +129,15 @@ class Session:
             raise
 
     def close(self) -> None:
-        """Whoever waits for an answer gets an error, as does whoever asks from now on."""
+        """Close the device, which fails all pending and future requests."""
         os.close(self.device)
 
     def serve(self) -> bool:
-        """Answer the request that the device has ready. False if nothing is mounted any more."""
+        """Read and handle one request. Return False if the file system has been unmounted."""
         try:
             length = os.readv(self.device, [self._buffer])
         except OSError as error:
-            return error.errno in (errno.ENOENT, errno.EAGAIN, errno.EINTR)  # who had asked is gone
+            return error.errno in (errno.ENOENT, errno.EAGAIN, errno.EINTR)  # no request, or it was aborted
         _, kind, unique, node, uid, gid, _, _, _ = _REQUEST.unpack_from(self._buffer)
         if kind in _UNANSWERED:
             return True
@@ -152,8 +151,8 @@ class Session:
         return True
 
     def serve_late(self) -> float | None:
-        """Do what is due, as giving answers that have taken their time; returns in how many seconds there is
-        more."""
+        """Run the delayed callbacks that are due. Return the seconds until the next one, or None if there is
+        none."""
         while self._later:
             left = self._later[0][0] - time.monotonic()
             if left > 0:
@@ -162,7 +161,7 @@ class Session:
         return None
 
     def call_later(self, seconds: float, do: Callable[[], None]) -> None:
-        """Have it done by `serve_late`, if the mount is there for so long."""
+        """Schedule a callback for `serve_late` to run after `seconds`, unless the session ends first."""
         heapq.heappush(self._later, (time.monotonic() + seconds, next(self._order), do))
 
     def _answer(self, unique: int, give: Callable[[], bytes | Later]) -> None:
@@ -177,7 +176,7 @@ class Session:
             self._send(unique, answer)
 
     def _send(self, unique: int, body: bytes, error: int = 0) -> None:
-        with suppress(OSError):  # who had asked is gone
+        with suppress(OSError):  # the request was aborted
             os.write(self.device, _ANSWER.pack(_ANSWER.size + len(body), -error, unique) + body)
 
 
@@ -191,17 +190,18 @@ def _greeting(body: memoryview) -> bytes:
 
 
 def opens_for_writing(request: Request) -> bool:
-    """Whether an OPEN is to write, too."""
+    """Return whether an OPEN request asks for write access."""
     return bool(_OPEN.unpack_from(request.body)[0] & os.O_ACCMODE != os.O_RDONLY)
 
 
 def attributes(status: os.stat_result, hidden: int) -> bytes:
-    """The answer to GETATTR and SETATTR. `hidden`: how many of the file's names nobody sees."""
+    """Encode the response to GETATTR or SETATTR. `hidden` is the number of links to omit from the link
+    count."""
     return _VALIDITY.pack(_VALID_SECONDS, 0, 0) + _attributes(status, hidden)
 
 
 def entry(node: int, status: os.stat_result, hidden: int) -> bytes:
-    """The answer to LOOKUP, and to whatever makes a name."""
+    """Encode the response to LOOKUP, or to a request that creates a directory entry."""
     return _ENTRY.pack(node, 0, _VALID_SECONDS, _VALID_SECONDS, 0, 0) + _attributes(status, hidden)
 
 
@@ -227,7 +227,8 @@ def _attributes(status: os.stat_result, hidden: int) -> bytes:
 
 
 def folder(entries: list[tuple[str, int, int]], start: int, room: int) -> bytes:
-    """The answer to READDIR: names, inode numbers and modes from `start` on, as many as there is room for."""
+    """Encode the response to READDIR: as many (name, inode, mode) entries from `start` as fit in `room`
+    bytes."""
     found = bytearray()
     for position, (name, inode, mode) in enumerate(entries[start:], start + 1):
         encoded = os.fsencode(name)
@@ -240,7 +241,7 @@ def folder(entries: list[tuple[str, int, int]], start: int, room: int) -> bytes:
 
 
 def space(status: os.statvfs_result, free: bool) -> bytes:
-    """The answer to STATFS; `free`: whether there is any room."""
+    """Encode the response to STATFS. If `free` is false, report that no blocks are free."""
     return _STATFS.pack(
         status.f_blocks,
         status.f_bfree if free else 0,

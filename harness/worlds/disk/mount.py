@@ -1,21 +1,21 @@
-"""A node's disk that can be harmed: its folder `data`, as a file system of ours.
+"""A node's faulty disk: a FUSE file system that is mounted over its `data` directory.
 
 Rules
 -----
-1. What processes do there is done at once in the folder beneath: whoever looks there from outside the node
-   sees it. No flush waits for this machine's own disk.
-2. A power cut ends everything that is under way, and takes what was not synced (`unsynced`): also what a slow
-   flush was about to make safe.
-3. A slow disk takes its time for half of its flushes. A full one has a little room left, and then none, for
-   whatever is written, wherever: as where each write takes new room (btrfs, ZFS, thin volumes). On a failing
-   one no flush succeeds. A read-only one is what ext4 makes of itself after an error.
-4. A trap cuts the power at one step of the next flush: before it is done, after it, or when who waited for it
-   has said so. Before the first and the last of these there is a moment, in which somebody may say too early
-   that something is safe.
-5. sync(2) and syncfs(2) make nothing safe: the kernel passes them to virtiofs alone, of all that speak this
-   protocol.
+1. Every operation is applied to the backing directory at once, so it is visible from outside the node. No
+   fsync waits for this machine's real disk.
+2. A power cut aborts all operations in progress, and loses unsynced changes (`unsynced`). That includes
+   changes that a slow fsync was about to make durable.
+3. A slow disk delays half of its fsyncs. A full disk accepts a few more bytes and then no write at all, not
+   even an overwrite, like copy-on-write storage (btrfs, ZFS, thin volumes). On a failing disk, every fsync
+   fails. A read-only disk behaves like ext4 after it has remounted itself because of an error.
+4. A crash point cuts the power at one step of the next fsync: before the data is durable, after that, or
+   after the process has acknowledged it. The first and the last include a short delay, in which a buggy
+   system can acknowledge data too early.
+5. sync(2) and syncfs(2) make nothing durable: of all FUSE file systems, the kernel passes them only to
+   virtiofs.
 
-It lives on a thread of the node's init: so it ends with the node, and no kill on the node reaches it.
+The file system runs on a thread of the node's init, so it exits with the node, and kills do not affect it.
 """
 
 from __future__ import annotations
@@ -37,13 +37,13 @@ from splitbrain.harness.worlds.disk.filesystem import Folder
 from splitbrain.harness.worlds.disk.fuse import Later, Request
 
 SLOW_SECONDS = 0.4
-"""What a flush of a slow disk takes at most."""
+"""The longest fsync delay of a slow disk."""
 UNDER_WAY_SECONDS = 0.1
-"""How long a flush takes that a trap does not let end."""
+"""How long an fsync stays in progress before a "written" crash point cuts the power."""
 SENT_SECONDS = 0.03
-"""How long after a flush a trap leaves for what is to be sent."""
+"""How long after an fsync a "sent" crash point waits, so that the process can send its messages."""
 LEFT_BYTES = 4096
-"""What a disk takes at most once it is full."""
+"""The most bytes that a disk still accepts after it becomes full."""
 
 _MAKES = frozenset({fuse.SYMLINK, fuse.MKNOD, fuse.MKDIR, fuse.LINK, fuse.CREATE, fuse.FALLOCATE})
 _CHANGES = _MAKES | {fuse.UNLINK, fuse.RMDIR, fuse.RENAME, fuse.RENAME2, fuse.SETATTR, fuse.WRITE}
@@ -55,18 +55,21 @@ class _Trap(NamedTuple):
 
 
 class Disk:
-    """Made and used by the node's init, which must not touch the folder while it keeps Python's lock."""
+    """A FUSE mount with injectable faults, served by its own thread in the node's init.
+
+    The init must not access the mount while it holds the GIL, or it deadlocks with that thread.
+    """
 
     def __init__(self, folder: str) -> None:
-        """Nothing is mounted before `boot`."""
+        """Prepare a disk over the directory. Nothing is mounted until `boot`."""
         self._path = os.path.abspath(folder)
         self._random = Random()
         self._condition = "ordinary"
         self._trap: _Trap | None = None
         self.has_no_power = False
-        """Whoever cuts it at a trap says so; until what that took is lost."""
+        """True from when a crash point's callback sets it until `lose` has discarded the unsynced changes."""
         self.was_written = False
-        """Whether any process on the node has ever made or written a file there."""
+        """Whether any process on the node has ever created or written a file on the disk."""
         self._room = 0
         self._mounted = False
         self._folder = Folder()
@@ -82,24 +85,27 @@ class Disk:
         threading.Thread(target=self._live, name="disk", daemon=True).start()
 
     def boot(self) -> None:
-        """Mount it anew: nobody remembers what they have read. No process is on the node. Raises OSError."""
+        """Mount the disk afresh, with an empty page cache. No process may be running on the node. Raises
+        OSError."""
         self._unmount()
         self._call(self._mount)
         self._mounted = True
 
     def cut_power(self) -> None:
-        """All that is under way fails at once, and all that follows."""
+        """Fail all pending and future operations, and unmount the disk."""
         self._call(self._abort)
         self._unmount()
 
     def lose(self) -> None:
-        """What was not synced is lost, as chance has it. No process is on the node, and nothing is
-        mounted."""
+        """Discard a random part of the unsynced changes. The disk must be unmounted, and no process
+        running."""
         self._call(self._lose)
 
     def settle(self) -> None:
-        """Everything that is there is safe, and who goes there until the next boot finds a folder like
-        others. No process is on the node."""
+        """Unmount the disk and make all changes durable, leaving a plain directory until the next `boot`.
+
+        No process may be running on the node.
+        """
         self._unmount()
         self._call(self._settle)
 
@@ -108,21 +114,22 @@ class Disk:
         self._condition = condition
 
     def set_trap(self, step: CrashStep, cut: Callable[[], None]) -> None:
-        """`cut` is called at that step of the next flush, on the disk's own thread."""
+        """Set a crash point: call `cut`, on the disk's thread, at `step` of the next fsync."""
         self._call(lambda: self._arm(_Trap(step, cut)))
 
     def clear_trap(self) -> None:
-        """From now on it does not spring; it may have (`has_no_power`)."""
+        """Remove the crash point. It may already have triggered (`has_no_power`)."""
         self._call(lambda: self._arm(None))
 
     def _unmount(self) -> None:
-        """What is mapped and was changed is written now; the disk's thread answers meanwhile."""
+        """Unmount the disk. This writes back dirty mapped pages, so the disk's thread must be free to
+        serve."""
         if self._mounted:
             self._mounted = False
             linux.unmount(self._path)
 
     def _call(self, do: Callable[[], None]) -> None:
-        """Have it done on the disk's own thread."""
+        """Run a function on the disk's thread, wait for it, and re-raise its exception."""
         done: SimpleQueue[Exception | None] = SimpleQueue()
         self._calls.put((do, done))
         os.write(self._wake, b".")
@@ -136,7 +143,7 @@ class Disk:
             self._serve()
         except BaseException:
             traceback.print_exc()
-            os._exit(1)  # everybody would wait for ever; and the harness sees that the node is gone
+            os._exit(1)  # processes would hang forever; this way the harness sees a lost node
 
     def _serve(self) -> None:
         linux.unshare(linux.CLONE_FS)
@@ -162,7 +169,7 @@ class Disk:
     def _mount(self) -> None:
         self._abort()
         self._trap = None
-        os.chdir(self._path)  # what is mounted over it now is not there for this thread
+        os.chdir(self._path)  # before mounting, so that this thread sees the backing directory
         self._session = fuse.Session(self._path, self._answers)
         self._poll.register(self._session.device, select.POLLIN)
 
@@ -185,13 +192,13 @@ class Disk:
         self._trap = trap
 
     def _spring(self, trap: _Trap) -> None:
-        """Unless it has sprung, or was cleared meanwhile."""
+        """Trigger the crash point, unless it has already triggered or was cleared."""
         if self._trap is trap:
             self._trap = None
             trap.cut()
 
     def _harmed(self, kind: int) -> Callable[[Request], bytes | Later]:
-        """What answers such requests, whatever the disk's condition is."""
+        """Return the handler for an opcode, wrapped so that it applies the disk's current fault."""
         answer = self._folder.answers[kind]
         special = {
             fuse.OPEN: self._open,
@@ -244,7 +251,7 @@ class Disk:
             if trap is not None and trap.step == "written":
                 self._spring(trap)
             if self.has_no_power:
-                return b""  # to the dead
+                return b""  # the process is already dead
             self._folder.sync(request.node, began)
             if trap is not None and trap.step == "synced":
                 self._spring(trap)

@@ -1,21 +1,19 @@
-"""What a power cut takes: of a folder, whatever was done to it and not synced.
+"""Tracks the unsynced changes to a directory tree, and rolls some of them back at a power cut.
 
 Rules
 -----
-1. Everything is done at once, so that whoever looks sees it; and how to undo it is remembered until it is
-   safe.
-2. Of each file the changes up to some point survive a power cut, and of the next one perhaps a part: an
-   append cut short at any byte, since ext4 and XFS write a file's length after its data; or else some sectors
-   of 512 bytes, and others not. Of different files, any.
-3. What happens to names (files that are made, renamed, removed) survives in its order, up to some point, as
-   on file systems with a journal (ext4, XFS). Syncing a file or a folder makes all of it safe up to the last
-   that happened to that file, or in that folder.
-4. Or nothing survives that was not synced: that is as likely, since it finds the most.
-5. After `WRITTEN_BACK_SECONDS` the kernel has written everything by itself.
-6. A flush that failed has dropped what it should have written: everybody sees it as before, and no later
-   flush writes it. (Rebello et al., Can Applications Recover from fsync Failures?, USENIX ATC 2020.)
+1. Each change is applied at once, so readers see it. An undo record is kept until the change is durable.
+2. For each file, a prefix of its changes survives a power cut, and the next change may be torn. A torn append
+   is cut short at any byte, because ext4 and XFS write a file's length after its data. A torn overwrite keeps
+   any subset of its 512-byte sectors. Files are independent of each other.
+3. A prefix of the directory operations (create, rename, remove) survives, as on a journalling file system
+   (ext4, XFS). Syncing a file or directory makes them durable up to the last one that affected it.
+4. Half of all power cuts instead lose every unsynced change, because that finds the most bugs.
+5. After `WRITTEN_BACK_SECONDS`, a change is durable without a sync, because the kernel has written it back.
+6. A failed fsync drops the writes that it should have persisted: they stay readable, but no later fsync
+   persists them. (Rebello et al., Can Applications Recover from fsync Failures?, USENIX ATC 2020.)
 
-Paths are relative to the folder, which is the current directory of the thread that calls.
+Paths are relative to the backing directory, which must be the calling thread's working directory.
 """
 
 from __future__ import annotations
@@ -29,47 +27,47 @@ from random import Random
 from typing import NamedTuple
 
 SECTOR_BYTES = 512
-"""What a disk writes as a whole or not at all."""
+"""The unit that a disk writes atomically."""
 
 WRITTEN_BACK_SECONDS = 30.0
-"""Linux's vm.dirty_expire_centisecs, as it is unless somebody changes it."""
+"""The default of Linux's vm.dirty_expire_centisecs, in seconds."""
 
 
 class _Change(NamedTuple):
-    """What was done to a file's content, and what undoes it."""
+    """The undo record of one write or truncation."""
 
     at: float
     offset: int
     length: int
-    """Of what was written there; 0 if the file was cut off."""
+    """The number of bytes written, or 0 for a truncation."""
     before: bytes
-    """What had been there."""
+    """The bytes that were overwritten or cut off."""
     size: int
-    """The file's, before."""
+    """The file's size before the change."""
 
 
 class Content:
-    """What was not synced of one file."""
+    """The unsynced changes to the contents of one file."""
 
     __slots__ = ("_changes", "_dropped")
 
     def __init__(self) -> None:
         self._changes: deque[_Change] = deque()
         self._dropped: list[_Change] = []
-        """What a flush should have written, and did not."""
+        """The changes that a failed fsync has dropped."""
 
     def write(self, file: int, offset: int, length: int) -> None:
-        """So much is about to be written there."""
+        """Record the undo data for a write. Call this before writing."""
         size = os.fstat(file).st_size
         before = os.pread(file, length, offset) if offset < size else b""
         self._add(offset, length, before, size)
 
     def resize(self, file: int, length: int) -> None:
-        """The file is about to be so long."""
+        """Record the undo data for a change of the file's size to `length`. Call this before truncating."""
         size = os.fstat(file).st_size
         start, before = length, b""
         if length < size:
-            with suppress(OSError):  # there is nothing but a hole
+            with suppress(OSError):  # only a hole is cut off
                 start = os.lseek(file, length, os.SEEK_DATA)
                 before = os.pread(file, size - start, start)
         self._add(start, 0, before, size)
@@ -84,12 +82,12 @@ class Content:
             self._make_first_safe()
 
     def sync(self, until: float) -> None:
-        """All that was done until then is safe."""
+        """Make all changes up to the time `until` durable."""
         while self._changes and self._changes[0].at <= until:
             self._make_first_safe()
 
     def _make_first_safe(self) -> None:
-        """It is on the disk, and so is nothing any more that was dropped where it was written, or cut off."""
+        """Make the oldest change durable, and forget the dropped changes that it overlaps."""
         change = self._changes.popleft()
         end = change.offset + max(change.length, len(change.before))
         self._dropped = [
@@ -97,7 +95,7 @@ class Content:
         ]
 
     def drop(self) -> None:
-        """A flush has failed."""
+        """Mark all unsynced changes as dropped, after a failed fsync."""
         self._write_back(time.monotonic())
         self._dropped += self._changes
         self._changes.clear()
@@ -106,7 +104,8 @@ class Content:
         return bool(self._changes or self._dropped)
 
     def lose(self, file: int, random: Random, some: bool = True) -> None:
-        """Only what a power cut leaves is there; `some`: perhaps more than what was synced."""
+        """Roll the file back to a state that a power cut could leave. Unless `some`, no unsynced change
+        survives."""
         self._write_back(time.monotonic())
         survivors = random.randrange(len(self._changes) + 1) if some else 0
         while len(self._changes) > survivors:
@@ -116,16 +115,16 @@ class Content:
             _write(file, change.before, change.offset)
             if some and len(self._changes) == survivors and random.random() < 0.5:
                 _tear(file, change, written, random)
-        self.sync(float("inf"))  # what has survived
+        self.sync(float("inf"))  # the survivors are durable
         for change in reversed(self._dropped):
-            # What was written later stays, and so does the length that it gave the file.
+            # Later writes stay, and so does the length that they gave the file.
             room = max(0, min(change.length, os.fstat(file).st_size - change.offset))
             _write(file, change.before.ljust(room, b"\0")[:room], change.offset)
         self._dropped.clear()
 
 
 def _tear(file: int, change: _Change, written: bytes, random: Random) -> None:
-    """Write a part of it."""
+    """Reapply a random part of an undone write: a prefix of an append, or some sectors of an overwrite."""
     if change.offset + len(written) > change.size:
         _write(file, written[: random.randrange(len(written) + 1)], change.offset)
         return
@@ -144,25 +143,25 @@ def _write(file: int, data: bytes, offset: int) -> None:
 
 
 class _Step(NamedTuple):
-    """What happened to a name."""
+    """The undo record of one directory operation."""
 
     at: float
     number: int
     undo: Callable[[], object]
     bury: Callable[[], object] | None
-    """Ends for good what may come back until then."""
+    """The function that frees what was kept for the undo, once the operation is durable."""
 
 
 class Names:
-    """What was not synced of a folder's names, and of those in the folders in it."""
+    """The journal of unsynced directory operations in a directory tree."""
 
     def __init__(self) -> None:
         self._steps: deque[_Step] = deque()
         self.number = 0
-        """Of the last step."""
+        """The sequence number of the latest operation."""
 
     def add(self, undo: Callable[[], object], bury: Callable[[], object] | None = None) -> int:
-        """Something has happened; returns its number, for `sync`."""
+        """Record a directory operation, and return its sequence number for `sync`."""
         now = time.monotonic()
         self._write_back(now)
         self.number += 1
@@ -174,12 +173,13 @@ class Names:
             self._make_first_safe()
 
     def sync(self, until: int) -> None:
-        """All that happened up to this number is safe."""
+        """Make all operations up to the sequence number `until` durable."""
         while self._steps and self._steps[0].number <= until:
             self._make_first_safe()
 
     def lose(self, random: Random, some: bool = True) -> None:
-        """Only what a power cut leaves has happened; `some`: likewise."""
+        """Undo a random suffix of the unsynced operations, as a power cut does. Unless `some`, undo them
+        all."""
         self._write_back(time.monotonic())
         survivors = random.randrange(len(self._steps) + 1) if some else 0
         while len(self._steps) > survivors:

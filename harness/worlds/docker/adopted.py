@@ -1,11 +1,11 @@
-"""Somebody else's containers as nodes, of Compose for instance, with the system running in them.
+"""Uses existing containers, such as those of Compose, as nodes. The system is already running in them.
 
-Nothing is put into them, and nothing about them is changed. What is done to them is done from the hub, which
-has the engine's socket for that. A warden there for each container (`warden`) does what the init does on a
-node of ours, and the hub undoes whatever is left when the harness is gone (`faults`).
+The containers are not modified, and nothing is copied into them. Faults are injected from the hub, which has
+the engine's socket. There, one supervisor per container (`supervisor`) plays the role of a node's init. When
+the harness disconnects, the hub undoes any faults that remain (`faults`).
 
-A container that starts again has another network namespace, another port on each bridge, and maybe another
-address. Its links are cut and shaped from its first packet on (`worlds.bridge`).
+A restarted container has a new network namespace, a new port on each bridge, and possibly a new address. Cuts
+and shapes apply from its first packet on (`links.bridge`).
 """
 
 from __future__ import annotations
@@ -31,24 +31,24 @@ from splitbrain.harness.worlds.real.control import Host
 from splitbrain.harness.worlds.real.threads import on_thread
 
 _USUAL_SOCKET = "/var/run/docker.sock"
-"""Where an engine's own machine has it, if this one is another."""
+"""The path at which a remote engine's socket is assumed to be on its own host."""
 
 _POLL_SECONDS = 0.1
 
 
 @dataclass(frozen=True)
 class Found:
-    """A container as it was found."""
+    """The description of an adopted container, taken at the start of the run."""
 
     id: str
     name: str
     home: str
     networks: Mapping[str, str]
-    """Those where it has an address: by the engine's id of each, what people call it."""
+    """The names of the networks on which the container has an address, by network id."""
 
 
 class AdoptedCluster(OnEngine):
-    """Implements `harness.worlds.Cluster` and `Adopted`. Made by `Docker.open`."""
+    """A `Cluster` of existing containers, which `Docker.open` creates. Implements `Adopted`."""
 
     capabilities = CAPABILITIES | RESETS
 
@@ -61,17 +61,18 @@ class AdoptedCluster(OnEngine):
         directory: Path,
         containers: Sequence[str],
     ) -> None:
-        """`containers`: as people name them, in the order of the nodes."""
+        """`containers` are the names or ids that the user gave, in node order."""
         super().__init__(engine, own, run_name, nodes, directory)
         self._named = containers[: len(nodes)]
         self._found: dict[str, Found] = {}
         self._addresses: dict[str, str] = {}
-        """The last known."""
+        """The last known address of each node."""
         self._located: set[str] = set()
-        """The nodes that are there: another container may get the address of one that has ended."""
+        """The nodes whose address is current. Another container may take over the address of a stopped
+        one."""
         self._starts = {node: asyncio.Lock() for node in nodes}
         self._returns: set[asyncio.Task[None]] = set()
-        """Of containers that their restart policy may bring back."""
+        """The tasks that wait for a restart policy to bring a container back."""
         self._closed = False
 
     # --- Up and down
@@ -84,7 +85,7 @@ class AdoptedCluster(OnEngine):
             await self._open_hub(
                 self._name(HUB),
                 labels={ADOPTED: ",".join(one.id for one in found)},
-                # It reads which interfaces a container has, and stays until it has undone everything.
+                # The hub reads the containers' interfaces, and must stay until it has undone all faults.
                 pid_mode="host",
                 cap_add=["NET_ADMIN", "NET_RAW", "SYS_PTRACE"],
                 security_opt=["label=disable"],
@@ -107,8 +108,11 @@ class AdoptedCluster(OnEngine):
         return path if kind == "unix" else _USUAL_SOCKET
 
     def _be_alone(self) -> None:
-        """Of two runs with the same container the one that came first goes on. (Of two that come at once
-        neither may: each has made its hub before it looks, so that not both can miss the other.)"""
+        """Raise SetupError if another run has adopted one of these containers.
+
+        Each run creates its hub before it checks, so two simultaneous runs may both fail, but never both
+        proceed.
+        """
         with self._engine.complaints("list containers"):
             hubs = self._engine.api.containers(all=True, filters={"label": ADOPTED})
         for hub in hubs:
@@ -151,7 +155,8 @@ class AdoptedCluster(OnEngine):
             self._engine.close()
 
     def _leave(self) -> None:
-        """Wait until the hub has undone everything, and see that it has."""
+        """Wait until the hub has undone all faults, verify that the containers are running, and remove the
+        hub."""
         for address in self._addresses.values():
             dial_guard.take_down(f"{address}.")
         for attached in self._attached.values():
@@ -171,7 +176,8 @@ class AdoptedCluster(OnEngine):
             changed = [
                 found.name
                 for found in self._found.values()
-                if self._state(found.id) not in ("running", "restarting", "removed")  # by its owner
+                # a removal is the owner's doing
+                if self._state(found.id) not in ("running", "restarting", "removed")
             ]
             if changed:
                 raise SetupError(
@@ -181,7 +187,7 @@ class AdoptedCluster(OnEngine):
             self._engine.remove(self._attached[HUB].container)
 
     def _state(self, container: str) -> str:
-        """As `docker ps` has it, or "removed"."""
+        """Return the container's status, such as "running" or "exited", or "removed" if it does not exist."""
         try:
             state: str = self._engine.api.inspect_container(container)["State"]["Status"]
         except Exception as error:
@@ -193,14 +199,14 @@ class AdoptedCluster(OnEngine):
     # --- Nodes
 
     def address(self, node: str) -> str:
-        """It may be another one after each start."""
+        """Return the container's last known address. It may change with each restart."""
         return self._addresses[node]
 
     def container(self, node: str) -> str:
         return self._found[node].name
 
     def home(self, node: str) -> str:
-        """Where the container's program begins."""
+        """Return the container's working directory."""
         return self._found[node].home
 
     async def read(self, node: str, name: str) -> bytes:
@@ -234,7 +240,7 @@ class AdoptedCluster(OnEngine):
                 await self._find(node)
 
     async def _find(self, node: str) -> None:
-        """Learn where the node is now."""
+        """Look up the node's current address, and tell the hub to apply the faults to its current ports."""
         container = await on_thread(self._inspect, node)
         if address := container["NetworkSettings"]["Networks"][self._found[node].networks[self._network]][
             "IPAddress"
@@ -253,7 +259,7 @@ class AdoptedCluster(OnEngine):
 
     def _ended(self, record: Exit) -> None:
         if self._closed:
-            return  # nobody follows it any more, and it goes on
+            return  # only the supervision has ended; the container keeps running
         self._located.discard(record.node)
         super()._ended(record)
         starting = self._client_hosts.pop(record.node, None)
@@ -265,9 +271,9 @@ class AdoptedCluster(OnEngine):
             task.add_done_callback(self._returns.discard)
 
     async def _await_return(self, node: str) -> None:
-        """See whether a restart policy brings the container back, and take it over if it does."""
+        """Wait to see whether a restart policy restarts the container, and supervise it again if so."""
         try:
-            # The engine waits for a moment before it starts a container again: the cuts are there first.
+            # The engine pauses before it restarts a container, so the cuts are in place first.
             await self._request_hub({"op": "expect", "node": self._index[node]})
             while (state := (await on_thread(self._inspect, node))["State"])["Running"]:
                 if not state["Restarting"]:
@@ -278,15 +284,15 @@ class AdoptedCluster(OnEngine):
                 if not self.running(node):
                     await self._find(node)
         except (SetupError, InjectionError):
-            # That it has ended by itself is told, and it counts as dead. Whoever is expected for ever would
-            # keep everybody's new containers from the network.
+            # The crash is already reported, and the node counts as dead. If it stayed expected, the bridge
+            # rules would keep blocking all new containers on this engine.
             with suppress(InjectionError):
                 await self._request_hub({"op": "found", "node": self._index[node], "pid": 0})
 
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
     ) -> Completed:
-        """A container that is killed or paused runs nothing: the command fails, with 255, and says why."""
+        """Run a command in the container. If that is stopped or paused, the command fails with status 255."""
         return await self._hosts[node].run(argv, {}, timeout, user)
 
     async def connect(
@@ -303,26 +309,28 @@ class AdoptedCluster(OnEngine):
             )
 
     async def client(self, factory: Callable[..., Any], *arguments: Any, at: str | None = None) -> Any:
-        """`at` a node, it loses its network when the node is killed, and ends with that."""
+        """Create a client in the cluster's network. A client `at` a node ends when that node is killed."""
         if at is not None:
             self._check_located(at)
         try:
             return await super().client(factory, *arguments, at=at)
         except SetupError:
             if at is not None:
-                self._check_located(at)  # it may have ended meanwhile
+                self._check_located(at)  # the node may have stopped meanwhile
             raise
 
 
 def _lose(starting: asyncio.Task[Any], node: str) -> None:
-    """End the clients that were behind a node which has ended."""
+    """Fail the clients that shared the network of a node that has stopped."""
     if not starting.cancelled() and starting.exception() is None:
         starting.result().lose(f"{node} has ended, and the network of its container with it")
 
 
 def find(engine: Engine, names: Sequence[str]) -> tuple[list[Found], str]:
-    """The containers, and the network on which they find each other. SetupError for those that cannot be
-    nodes, or cannot be left as they are."""
+    """Look up the containers, and return them with the id of a network that they all share.
+
+    Raises SetupError for a container that cannot serve as a node, or could not be restored afterwards.
+    """
     found = [_find(engine, name) for name in names]
     for i, one in enumerate(found):
         if one in found[:i]:

@@ -1,4 +1,4 @@
-"""The `docker` world as the harness sees it. How it works is told in the package's docstring."""
+"""The `docker` world and its cluster of new containers. The package's docstring explains the design."""
 
 from __future__ import annotations
 
@@ -33,38 +33,39 @@ from splitbrain.harness.worlds.resources import SCARCITY
 _Result = TypeVar("_Result")
 
 NODES_MAX = 126
-"""The other half of a run's network is for its clients."""
+"""The lower half of a run's /24. The upper half is for client containers."""
 
 _NETWORK_ATTEMPTS = 20
 
 
 class _Probed(NamedTuple):
-    """What an engine's machine lets the world do."""
+    """The result of testing which of the world's features an engine's host supports."""
 
     shaped_by: str
     clocks_missing: str | None
-    """What keeps clocks from being set off."""
+    """Why clock faults are unavailable, or None."""
     resets_missing: str | None
-    """What keeps streams from being reset."""
+    """Why connection resets are unavailable, or None."""
 
 
 _probed: dict[str, _Probed] = {}
-"""By engines' addresses."""
+"""A cache of probe results, by engine URL."""
 _disks_missing: dict[str, str | None] = {}
-"""Likewise, what keeps disks from being harmed."""
+"""A cache of why disk faults are unavailable (None if they work), by engine URL."""
 
 _WITH_DISKS: Mapping[str, Sequence[str]] = {
     "devices": [fuse.DEVICE],
     "cap_add": ["SYS_ADMIN", "NET_ADMIN"],
-    "security_opt": ["apparmor=unconfined"],  # its profile for containers lets nobody mount anything
+    "security_opt": ["apparmor=unconfined"],  # Docker's default AppArmor profile forbids mounting
 }
-"""What a node may do that harms its own disk, and pulls its own plug."""
+"""The privileges that a node's container needs to mount its FUSE disk and set its interface down."""
 
 
 class Docker:
-    """The world as `--world=docker` finds it.
+    """The `docker` world.
 
-    Implements `Configurable`, `OnDemand`, `Delivering`, `Varied`, `Adopting`, `Shaping` and `Cleanable`, too.
+    Implements `World`, `Configurable`, `OnDemand`, `Delivering`, `Varied`, `Adopting`, `Shaping` and
+    `Cleanable`.
     """
 
     name = "docker"
@@ -73,8 +74,9 @@ class Docker:
 
     def __init__(self) -> None:
         self.options: dict[str, str | None] = {"image": None, "containers": None}
-        """image: a name, or the path of a Dockerfile or its folder; None: one made from this project.
-        containers: those that are to be adopted, joined by commas; None: all nodes are made."""
+        """`image` is an image name, a Dockerfile or its directory; by default, an image is built from this
+        project. `containers` is a comma-separated list of containers to adopt; by default, new ones are
+        created."""
         self.tell: Callable[[str], None] = lambda line: None
         self.needed: frozenset[str] = frozenset()
         self.packages: tuple[str, ...] = DEFAULT_PACKAGES
@@ -91,7 +93,7 @@ class Docker:
         return None
 
     def places(self) -> Sequence[str] | None:
-        """The containers that are to be adopted."""
+        """Return the containers to adopt, or None if the world creates its own."""
         if (named := self.options["containers"]) is None:
             return None
         if self.options["image"] is not None:
@@ -125,7 +127,7 @@ class Docker:
             if engine.url not in _disks_missing:
                 try:
                     _disks_missing[engine.url] = self._ask(engine, "disks", _WITH_DISKS)
-                except SetupError as error:  # the engine may have no such device to give
+                except SetupError as error:  # the engine's host may not have /dev/fuse
                     _disks_missing[engine.url] = str(error)
             return _disks_missing[engine.url]
 
@@ -136,7 +138,8 @@ class Docker:
             return _probed[engine.url]
 
     def _ask(self, engine: Engine, what: str, rights: Mapping[str, Sequence[str]]) -> Any:
-        """What a hub tells of the engine's machine."""
+        """Run the hub's probe `what` in a temporary container with the given privileges, and return its
+        result."""
         own = images.own(engine, self.tell)
         command, host = own.python("hub", what), {"network_mode": "none", **rights}
         hub = engine.start(uuid.uuid4().hex[:8], HUB, own.name, command, host=host)
@@ -159,7 +162,7 @@ class Docker:
     async def open(
         self, nodes: Sequence[str], directory: Path, seed: int = 0
     ) -> DockerCluster | AdoptedCluster:
-        """Make a cluster of 1 to 126 nodes, or of the first containers that are to be adopted."""
+        """Create a cluster of 1 to 126 nodes, from new containers or from the first of those to adopt."""
         if not 1 <= len(nodes) <= NODES_MAX or len(set(nodes)) != len(nodes):
             raise SetupError(
                 f"a docker cluster has 1 to {NODES_MAX} nodes with different names, not {nodes!r}"
@@ -192,7 +195,7 @@ class Docker:
 
 
 class DockerCluster(OnEngine):
-    """Nodes of ours. Implements `harness.worlds.Cluster`. Made by `Docker.open`."""
+    """A `Cluster` of containers that `Docker.open` creates for one run."""
 
     def __init__(
         self,
@@ -205,7 +208,7 @@ class DockerCluster(OnEngine):
         *,
         disks: bool,
     ) -> None:
-        """`image`: the nodes'. `disks`: whether theirs can be harmed."""
+        """`image` is the nodes' image. `disks` enables disk and power faults."""
         super().__init__(engine, own, run_name, nodes, directory)
         self.capabilities = (
             CAPABILITIES | CLOCKS | ROT | SCARCITY | RESETS | (DISKS if disks else frozenset())
@@ -215,7 +218,7 @@ class DockerCluster(OnEngine):
         """Whether the image is this project's own, with or without a system's packages."""
         self._network = self._name("network")
         self._addresses = ""
-        """How every address begins."""
+        """The common prefix of all addresses, such as "198.18.7."."""
         self._closed = False
 
     # --- Up and down
@@ -239,10 +242,11 @@ class DockerCluster(OnEngine):
         await self._make_rules(ports)
 
     def _make_network(self) -> None:
-        """Of the block that RFC 2544 sets apart for benchmarks: nobody's own network has it."""
+        """Create the run's network on a random free /24 of the block that RFC 2544 reserves for
+        benchmarks."""
         from docker.types import IPAMConfig, IPAMPool
 
-        chance = random.SystemRandom()  # not what a seed may have made the same for all runs
+        chance = random.SystemRandom()  # a seeded generator would make concurrent runs collide
         for attempt in range(_NETWORK_ATTEMPTS):
             addresses = f"198.{chance.choice((18, 19))}.{chance.randrange(256)}."
             pool = IPAMPool(f"{addresses}0/24", iprange=f"{addresses}128/25", gateway=f"{addresses}254")
@@ -265,7 +269,7 @@ class DockerCluster(OnEngine):
                 return
 
     def _start_nodes(self) -> list[Future[tuple[HarnessEnd, Any]]]:
-        """All at a time. All are done when this returns."""
+        """Start all nodes' containers in parallel, and return their completed futures."""
         with ThreadPoolExecutor(len(self.nodes)) as pool:
             return [pool.submit(self._start_node, node) for node in self.nodes]
 
@@ -281,7 +285,7 @@ class DockerCluster(OnEngine):
             hostname=node,
             environment={"PATH": self._image.environment.get("PATH", os.defpath)},
             networking_config={"EndpointsConfig": {self._network: place}},
-            # The init may change the clock of whoever runs there, also of other users' processes.
+            # SYS_PTRACE lets the init skew the clocks of other users' processes too.
             host={
                 "network_mode": self._network,
                 "extra_hosts": self._names(),
@@ -307,7 +311,8 @@ class DockerCluster(OnEngine):
             self._engine.close()
 
     def _remove_all(self) -> None:
-        """Each container ends with what it is attached to; the hub takes its rules along."""
+        """Detach from all containers, which makes them exit, then wait for their removal and remove the
+        network."""
         if self._addresses:
             dial_guard.take_down(self._addresses)
         for attached in self._attached.values():

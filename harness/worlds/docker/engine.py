@@ -1,6 +1,6 @@
-"""The Docker engine, through its SDK: what this world asks of it, and its complaints in words.
+"""A wrapper around the Docker SDK that turns its exceptions into SetupError.
 
-Everything here blocks: the cluster calls it on threads.
+All calls block, so the cluster makes them on threads.
 """
 
 from __future__ import annotations
@@ -22,27 +22,28 @@ from typing import IO, Any
 from splitbrain.harness.worlds import SetupError
 
 RUN = "splitbrain.run"
-"""The label of all that a run has: says which."""
+"""The label on all of a run's containers and networks. Its value is the run's name."""
 ADOPTED = "splitbrain.adopted"
-"""The label of a hub that has adopted containers: says which, by their ids."""
+"""The label on the hub of adopted containers. Its value lists their ids."""
 IMAGE = "splitbrain.image"
-"""The label of all images that are ours."""
+"""The label on all images that splitbrain builds."""
 HUB = "hub"
-"""What a run's first container is, and its last."""
+"""The role of the hub, which is the first container of a run to start and the last to exit."""
 
 _TIMEOUT_SECONDS = 120.0
 _HEADER = struct.Struct(">BxxxL")
-"""Before all that comes over an attached stream: which of the two it is of, and how much."""
+"""The header of each frame on an attached stream: stdout or stderr, and the length."""
 _STDERR = 2
 _CHUNK_BYTES = 1 << 16
 _CONFLICT = 409
-"""The engine's status for what the state of a thing forbids."""
+"""The HTTP status for a request that the object's current state forbids."""
 
 
 class Engine:
-    """The engine that DOCKER_HOST names, or else the current context of the `docker` command.
+    """A client of the engine that DOCKER_HOST names, or else of the `docker` command's current context.
 
-    SetupError if there is none that can be used, here and wherever it refuses something.
+    The constructor raises SetupError if the engine is unusable, and so do most methods if it refuses a
+    request.
     """
 
     def __init__(self) -> None:
@@ -55,7 +56,7 @@ class Engine:
         self.url: str = os.environ["DOCKER_HOST"] if context is None else context.Host
         try:
             if self.url.startswith("unix://"):
-                # The SDK would leave a socket open for each engine that is not there.
+                # The SDK leaks a socket whenever it fails to connect.
                 with socket.socket(socket.AF_UNIX) as knocking:
                     knocking.connect(self.url.removeprefix("unix://"))
             if context is None:
@@ -72,11 +73,12 @@ class Engine:
             raise
 
     def close(self) -> None:
-        """Idempotent. Containers that somebody is attached to stay so."""
+        """Close the API client. Streams that are attached to containers stay open. Idempotent."""
         self.api.close()
 
     def _agree(self) -> None:
-        """This machine's programs must run there."""
+        """Raise SetupError unless the engine has this machine's OS and architecture, which the bundle
+        requires."""
         with self.complaints("tell what it is"):
             there = self.api.version()
         here = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
@@ -89,17 +91,17 @@ class Engine:
 
     @contextmanager
     def complaints(self, what: str) -> Iterator[None]:
-        """Turn the SDK's errors into one sentence: the engine cannot do `what`."""
+        """Convert the SDK's errors in the block into a SetupError saying that the engine cannot do `what`."""
         try:
             yield
         except self._errors.DockerException as error:
             why = getattr(error, "explanation", None) or str(error)
             raise SetupError(self.refusal(what, why)) from error
-        except OSError as error:  # what requests raises is one, too
+        except OSError as error:  # includes the exceptions of requests
             raise SetupError(f"the Docker engine at {self.url} does not answer: {error}") from error
 
     def refusal(self, what: str, why: str) -> str:
-        """That the engine cannot do `what`, with the remedy where the reason is known."""
+        """Return the message that the engine cannot do `what`, with a remedy if the cause is known."""
         if "no space left on device" in why:
             return (
                 f"the disk of the Docker engine at {self.url} is full, and it cannot {what}: docker system "
@@ -108,8 +110,10 @@ class Engine:
         return f"the Docker engine at {self.url} cannot {what}: {why}"
 
     def remove_network(self, name: str) -> bool:
-        """Whether it was still there. Whoever was in it has ended: an engine that is very busy may not have
-        noticed."""
+        """Remove a network, and return whether it existed.
+
+        Its containers must have exited. A busy engine may still list them, so they are disconnected first.
+        """
         try:
             for ended in (self.api.inspect_network(name).get("Containers") or {}).values():
                 with suppress(self._errors.APIError):
@@ -120,7 +124,7 @@ class Engine:
         return True
 
     def is_not_found(self, error: object) -> bool:
-        """Whether the engine says that there is no such thing."""
+        """Return whether `error` is the SDK's NotFound."""
         return isinstance(error, self._errors.NotFound)
 
     # --- Images
@@ -156,7 +160,7 @@ class Engine:
     def build(
         self, name: str, context: IO[bytes], dockerfile: str, labels: Mapping[str, str]
     ) -> Iterator[Mapping[str, Any]]:
-        """Build from a tar; what the engine says meanwhile."""
+        """Build an image from a tar archive, and yield the engine's progress events."""
         with self.complaints(f"build the image {name}"):
             yield from self.api.build(
                 fileobj=context,
@@ -170,7 +174,7 @@ class Engine:
             )
 
     def remove_image(self, name: str) -> bool:
-        """Whether it could be: one that a container is made of stays. Raises the SDK's errors."""
+        """Remove an image, and return False if a container still uses it. Raises the SDK's errors."""
         try:
             self.api.remove_image(name)
         except self._errors.APIError as error:
@@ -182,10 +186,10 @@ class Engine:
     # --- Containers
 
     def start(self, run: str, role: str, image: str, command: Sequence[str], **settings: Any) -> Attached:
-        """Make a container and start it, attached from its first step. It ends with what it is attached to,
-        and nothing is left of it then.
+        """Create a container, attach to it, and start it. It exits when the attachment closes, and is then
+        removed.
 
-        `settings`: those of the SDK's `create_container`, and of its host configuration in `host`.
+        `settings` are passed to the SDK's `create_container`, and `settings["host"]` to `create_host_config`.
         """
         labels = {RUN: run, **settings.pop("labels", {})}
         host = {"auto_remove": True, "log_config": {"type": "none", "config": {}}, **settings.pop("host", {})}
@@ -215,32 +219,34 @@ class Engine:
         return attached
 
     def execute(self, container: str, command: Sequence[str]) -> Attached:
-        """Start a program in a running container, which ends with what it is attached to, if it reads it."""
+        """Start a command in a running container, and attach to it. Closing the attachment closes its
+        stdin."""
         with self.complaints(f"run {command[0]} in a container"):
             made = self.api.exec_create(container, list(command), stdin=True)["Id"]
             return Attached(container, self.api.exec_start(made, socket=True))
 
     def archive(self, container: str, path: str) -> tarfile.TarFile:
-        """A file or a folder of the container, whether or not it runs. Raises the SDK's errors."""
+        """Return a file or directory of the container, running or not, as a tar archive. Raises the SDK's
+        errors."""
         chunks, _ = self.api.get_archive(container, path)
         return tarfile.open(fileobj=io.BytesIO(b"".join(chunks)))
 
     def await_end(self, container: str) -> None:
-        """Wait until it does not run."""
+        """Wait until the container has stopped or does not exist."""
         try:
             self.api.wait(container)
         except self._errors.NotFound:
             pass
 
     def await_removal(self, container: str) -> None:
-        """Wait until nothing is left of one that has ended, or is about to."""
+        """Wait until a container that has exited, or is about to, has been removed."""
         try:
             self.api.wait(container, condition="removed")
         except self._errors.NotFound:
             pass
 
     def remove(self, container: str) -> None:
-        """Kill it, and wait until nothing is left of it."""
+        """Kill and remove the container, and wait until it is gone."""
         try:
             self.api.remove_container(container, v=True, force=True)
         except self._errors.NotFound:
@@ -257,17 +263,17 @@ class Attached:
     def __init__(self, container: str, raw: Any) -> None:
         self.container = container
         self._raw = raw
-        """Keeps the connection, whatever the transport, from being closed."""
+        """A reference that keeps the SDK's connection from being closed, whatever its transport."""
         self._socket = getattr(raw, "_sock", raw)
         self._socket.settimeout(None)
         self._received = b""
         self.log: Path | None = None
-        """Where its complaints go."""
+        """The file to which the program's stderr is appended, if any."""
         self.complaints = b""
-        """The last of them."""
+        """The last 4 KiB of the program's stderr."""
 
     def read(self, count: int) -> bytes:
-        """So many bytes of its output; EOFError if it has ended."""
+        """Read exactly `count` bytes of the program's stdout. Raises EOFError if it has ended."""
         while len(self._received) < count:
             kind, length = _HEADER.unpack(self._exactly(_HEADER.size))
             data = self._exactly(length)
@@ -279,21 +285,21 @@ class Attached:
         return data
 
     def read_line(self) -> bytes:
-        """With its end."""
+        """Read one line of the program's stdout, including the newline."""
         line = b""
         while not line.endswith(b"\n"):
-            line += self.read(1)  # no byte more: the rest may be for somebody else
+            line += self.read(1)  # do not read ahead: another reader may take over
         return line
 
     def write(self, data: bytes) -> None:
         self._socket.sendall(data)
 
     def close(self) -> None:
-        """The program sees the end of its input. Idempotent, and ends a `read` on another thread."""
+        """Send EOF to the program, and unblock a `read` on another thread. Idempotent."""
         _shut_down(self._socket)
 
     def end(self) -> None:
-        """Close it, and wait until the program has, too."""
+        """Close the stream, and wait until the program has closed it too."""
         self.close()
         try:
             while True:
@@ -303,7 +309,7 @@ class Attached:
             self._raw.close()
 
     def as_socket(self) -> socket.socket:
-        """A socket that leads there, for who needs one: two threads carry what goes over it."""
+        """Return a socket that two threads relay to the program's stdin and from its stdout."""
         ours, theirs = socket.socketpair()
         theirs_too = theirs.dup()
         threading.Thread(target=self._carry_in, args=(theirs,), daemon=True).start()
@@ -316,7 +322,7 @@ class Attached:
                 while data := sock.recv(_CHUNK_BYTES):
                     self.write(data)
             except OSError:
-                pass  # reset, or the program has ended: the other direction tells
+                pass  # reset, or the program has exited; the other thread reports it
             self.close()
 
     def _carry_out(self, sock: socket.socket) -> None:
@@ -327,7 +333,7 @@ class Attached:
                     sock.sendall(data + self.read(len(self._received)))
             except (EOFError, OSError):
                 pass
-            # The other thread waits in a `recv` of the same socket.
+            # Unblock the other thread's `recv` on the same socket.
             _shut_down(sock)
         self.end()
 
@@ -348,7 +354,7 @@ class Attached:
 
 
 def name_of(run: str, role: str) -> str:
-    """Of what a run has: a container, or its network."""
+    """Return the name of one of a run's containers, or of its network."""
     return f"splitbrain-{run}-{role}"
 
 
@@ -356,7 +362,7 @@ def _shut_down(sock: socket.socket) -> None:
     try:
         sock.shutdown(socket.SHUT_RDWR)
     except OSError:
-        pass  # its other end was faster
+        pass  # the peer has already closed it
 
 
 def _unreachable(url: str, why: str) -> str:
@@ -365,7 +371,7 @@ def _unreachable(url: str, why: str) -> str:
             f"{getpass.getuser()} may not use the Docker engine at {url}: join its group (sudo usermod -aG "
             "docker $USER, and log in again), or run a rootless engine"
         )
-    # The SDK's words hold those of three libraries: what the system said comes last.
+    # The SDK's message nests those of three libraries. The operating system's reason comes last.
     reasons = re.findall(r"(?:Error\(\d+, '|\[Errno \d+\] )([^')\"]+)", why)
     return (
         f"no Docker engine answers at {url} ({reasons[-1] if reasons else why}): start it (sudo systemctl "

@@ -1,9 +1,9 @@
-"""What adopted containers have to be brought back from, written down where it outlives whoever did it.
+"""A durable record of the kills and pauses of adopted containers, so that they can be undone after a crash.
 
-Before a container is killed or paused, its warden notes in a file of the hub which life of it is ended or
-held: when the container had been started. Once it goes on, the note is gone. So the hub can undo all faults
-when the harness is gone, and `splitbrain clean --machines` when the hub is: its files stay until all is
-undone. A container that somebody has started since is as somebody wants it, and left alone.
+Before a container is killed or paused, its supervisor writes the container's start time to a file in the hub.
+It clears the file when the container runs again. The hub can therefore undo all faults if the harness dies.
+If the hub dies too, `splitbrain clean --machines` can, because the hub's files remain until everything is
+undone. A container with a different start time was restarted by its owner, and is left alone.
 """
 
 from __future__ import annotations
@@ -13,20 +13,22 @@ import os
 from typing import Any
 
 FOLDER = "/faults"
-"""In the hub. A file for each container, named by its id: a time, or nothing."""
+"""The hub's directory of notes. Each is named after a container's id, and holds a start time or is empty."""
 
 
 _WIDTH = 40
-"""Of what is written. The engine's times have no zeros at their end: a short one has to cover a long one."""
+"""The padded length of a note. The engine's timestamps vary in length, and a short one must overwrite a long
+one."""
 
 
 def text(noted: bytes) -> str:
-    """What a file says."""
+    """Decode the contents of a note's file."""
     return noted.decode().rstrip()
 
 
 class Note:
-    """A container's. One process has it at a time: who opens it waits for the other's end."""
+    """The fault record of one container. Opening it takes an exclusive lock, and waits for any other
+    holder."""
 
     def __init__(self, container: str) -> None:
         self._file = os.open(f"{FOLDER}/{container}", os.O_RDWR | os.O_CREAT)
@@ -36,7 +38,7 @@ class Note:
         return text(os.pread(self._file, 100, 0))
 
     def write(self, started: str) -> None:
-        """Whole, or not at all, also if the machine loses its power."""
+        """Record the start time durably and atomically, even across a power cut."""
         if self.read() != started:
             os.pwrite(self._file, started.encode().ljust(_WIDTH), 0)
             os.fsync(self._file)
@@ -49,9 +51,9 @@ class Note:
 
 
 def undo(engine: Any, container: str, started: str) -> bool:
-    """Have the container go on, if that is still the life that was ended or held; whether it was.
+    """Unpause or start the container if its start time is still `started`. Return whether that was needed.
 
-    `engine`: the SDK's client, or `local.LocalEngine`; raises what that does.
+    `engine` is the SDK's client or a `local.LocalEngine`, whose exceptions propagate.
     """
     state = engine.inspect_container(container)["State"]
     if state["StartedAt"] != started:

@@ -1,28 +1,27 @@
-"""Where a run's links are cut and shaped: a container in the network of the engine's machine, which has the
-bridges.
+"""The hub, which cuts and shapes a run's links. It runs in a container in the network of the engine's host.
 
     python -m splitbrain.harness.worlds.docker.hub [NAME | sweep | probe | disks]
 
-- nothing: the hub itself, with the harness on its standard streams;
-- NAME: the hub of adopted containers, itself a container NAME;
-- `sweep`: tells which runs have rules there, and removes those it is told;
-- `probe`: tells what links are shaped by, in a network that is nobody else's, and what keeps clocks from
-  being set off, if anything does;
-- `disks`: tells what keeps disks from being harmed, in a container with the rights of a node.
+- No argument: serve the harness over the standard streams.
+- NAME: the same for adopted containers. NAME is the hub's own container.
+- `sweep`: print the runs that have rules on this host, then remove the rules of the runs named on stdin.
+- `probe`: print the shaping mechanism, and why clock faults and resets are unavailable. Needs a private
+  network.
+- `disks`: print why disk faults are unavailable. Needs a container with a node's privileges.
 
-It greets the harness with the network that it is in. Requests, as of the `netns` world's hub, and the first
-makes the rules:
+The hub's greeting identifies its network namespace. Requests resemble those of the `netns` hub, and the first
+one creates the rules:
 
     {"op": "boot", "run": name, "ports": [[[number, address], ...], for each node]}
-        the number of an interface that leads there, and the address of the node's own
-    {"op": "cut", "links": [[0, 1], ...]}     drop what node 0 sends node 1, and nothing else
-    {"op": "shape", "shapes": [[{...}, [[0, 1], ...]], ...]}     have it lost, doubled or delayed
-    {"op": "expect", "node": 0}               it is about to start, and to have other interfaces
-    {"op": "found", "node": 0, "pid": pid}    it has those of this process; 0 if it did not start
+                                  the index of the node's bridge port, and the node's MAC address
+    {"op": "cut", "links": [[0, 1], ...]}     drop packets from node 0 to node 1, and heal other links
+    {"op": "shape", "shapes": [[{...}, [[0, 1], ...]], ...]}     shape these links, and unshape others
+    {"op": "expect", "node": 0}               the node is about to start, with new interfaces
+    {"op": "found", "node": 0, "pid": pid}    the node has this process's interfaces; 0 if it did not start
 
-The nodes cannot undo that: they have neither this network nor the right to change their own. When the
-harness is gone, everything is whole again, and the hub ends. That of adopted containers first undoes all that
-was done to them (`faults`), and removes itself once that is done.
+Nodes cannot undo these faults, because the rules are outside their network namespaces. When the harness
+disconnects, the hub heals all links and exits. The hub of adopted containers also undoes their kills and
+pauses (`faults`), and then removes itself.
 """
 
 from __future__ import annotations
@@ -46,12 +45,12 @@ from splitbrain.harness.worlds.links.switch import Switch
 from splitbrain.harness.worlds.node import framing
 
 _TABLE = "splitbrain_"
-"""How the name of a run's rules begins."""
+"""The prefix of the name of a run's nftables table."""
 
 _NOT_FOUND = 404
 _ATTEMPTS = 30
 _PAUSE_SECONDS = 1.0
-"""The engine may be busy, or about to start again itself."""
+"""The delay between attempts to undo faults. The engine may be busy or restarting."""
 
 
 def main() -> None:
@@ -64,7 +63,7 @@ def main() -> None:
             sys.stdout.write(f"{json.dumps([shaped_by(), vdso.missing(), reset.missing()])}\n")
         case [name]:
             os.makedirs(faults.FOLDER)
-            LocalEngine().inspect_container(name)  # or it could not undo anything
+            LocalEngine().inspect_container(name)  # fail now if faults could not be undone later
             switch = Switch()
             framing.serve(network(), lambda control: _keep(control, name, switch))
         case _:
@@ -73,12 +72,12 @@ def main() -> None:
 
 
 def network() -> str:
-    """Tells the network that the calling thread is in from every other, on any machine."""
+    """Return an identifier of the calling thread's network namespace that is unique across machines."""
     return Path("/proc/sys/kernel/random/boot_id").read_text() + os.readlink("/proc/thread-self/ns/net")
 
 
 def serve(control: socket.socket, switch: Switch | None = None) -> None:
-    """Answer requests until the harness is gone."""
+    """Handle requests until the harness disconnects, then heal all links."""
     bridge: Bridge | None = None
     while message := _received(control):
         request = json.loads(message)
@@ -107,16 +106,16 @@ def serve(control: socket.socket, switch: Switch | None = None) -> None:
         try:
             control.send(json.dumps(answer).encode())
         except OSError:
-            break  # whoever asked is gone
+            break  # the harness has disconnected
     if bridge is not None:
         try:
             bridge.remove()
-        except (NftablesError, OSError) as error:  # somebody has flushed all rules, and these with them
+        except (NftablesError, OSError) as error:  # another program has flushed the ruleset
             sys.stderr.write(f"{error}\n")
 
 
 def _received(control: socket.socket) -> bytes:
-    """The next request; nothing once the harness is gone, whatever it has left unread."""
+    """Return the next request, or b"" once the harness has disconnected, even with responses unread."""
     try:
         return control.recv(framing.MESSAGE_BYTES_MAX)
     except OSError:
@@ -124,7 +123,7 @@ def _received(control: socket.socket) -> bytes:
 
 
 def _ports_of(pid: int) -> list[Port]:
-    """The ports of bridges behind which the process is: it sees their other ends."""
+    """Return the bridge ports whose veth peers are in the process's network namespace."""
     ends = Path(f"/proc/{pid}/root/sys/class/net").glob("*/iflink")
     here = {int(path.read_text()): path.with_name("address").read_text().strip() for path in ends}
     return [
@@ -139,19 +138,20 @@ def _is_port(interface: str) -> bool:
 
 
 def _keep(control: socket.socket, name: str, switch: Switch | None = None) -> None:
-    """Serve, and then have the adopted containers run as they did when they were found."""
+    """Serve the harness, then restore the adopted containers and remove the hub's own container."""
     serve(control, switch)
     engine = LocalEngine()
     for attempt in range(_ATTEMPTS):
         time.sleep(_PAUSE_SECONDS * bool(attempt))
         failed = [container for container in os.listdir(faults.FOLDER) if not _undo(engine, container)]
         if not failed:
-            engine.remove_container(name)  # and this process with it
+            engine.remove_container(name)  # this kills the current process
     sys.exit(1)
 
 
 def _undo(engine: LocalEngine, container: str) -> bool:
-    """Whether the container runs as it did, or somebody has removed it."""
+    """Undo the container's recorded fault. Return whether that succeeded or the container no longer
+    exists."""
     note = faults.Note(container)
     try:
         if started := note.read():
@@ -165,7 +165,8 @@ def _undo(engine: LocalEngine, container: str) -> bool:
 
 
 def sweep() -> None:
-    """What hubs that were killed left: two lines of JSON, names out and names in."""
+    """Print the runs that have rules here as a line of JSON, then read a line of runs whose rules to
+    remove."""
     nft = Nftables()
     runs = re.findall(rf"^table bridge {_TABLE}(\w+)$", nft.run("list tables"), re.MULTILINE)
     sys.stdout.write(json.dumps(runs) + "\n")
@@ -174,7 +175,7 @@ def sweep() -> None:
         try:
             nft.run(f"delete table bridge {_TABLE}{run}")
         except NftablesError:
-            pass  # its hub has ended by itself meanwhile
+            pass  # that run's hub has removed the table meanwhile
         netem.take_down(netem.handle_of(_TABLE + run))
 
 

@@ -1,7 +1,7 @@
-"""The images that nodes, hub and clients are made from: built by the engine, from this machine's own files.
+"""Builds the images of the nodes, the hub and the clients from this machine's own files.
 
-An image is named by what went into it, so that it is built once, and again after a change. Somebody else's
-image, by name or Dockerfile, gets the same files under `machine.PREFIX`, and is otherwise left as it is.
+An image's name includes a hash of its inputs, so it is rebuilt only after a change. A third-party image,
+given by name or as a Dockerfile, gets the same files under `bundle.PREFIX` and is otherwise unchanged.
 """
 
 from __future__ import annotations
@@ -29,30 +29,30 @@ from splitbrain.harness.worlds.real import packages
 _OWN = "splitbrain"
 _FOREIGN = "splitbrain-with"
 _SAID_SECONDS = 2.0
-"""How often a long build says where it is."""
+"""The minimum interval between progress messages of a build."""
 
 _OWN_DOCKERFILE = f"FROM scratch\nLABEL {IMAGE}=\nCOPY programs/ /\nCOPY sources/ /\n"
-"""What changes often comes last: the engine keeps the rest. The label comes first: a build that was killed
-leaves images, too."""
+"""The sources come last, so that the other layers stay cached. The label comes first, so that the partial
+images of a killed build can be found."""
 LOADING = "splitbrain.loading"
-"""The label that tells what loads this machine's libraries, and where they are: finding out takes seconds."""
+"""The image label that caches the dynamic loader and the library directories. Finding them takes seconds."""
 
 
 @dataclass(frozen=True)
 class Image:
-    """An image that containers can be made from."""
+    """A built image, and how to run the bundled Python in it."""
 
     name: str
     prefix: str
-    """Where the files of this machine are in it."""
+    """The directory in the image under which this machine's files are installed."""
     environment: dict[str, str]
-    """What processes on a node find in theirs."""
+    """The default environment of processes on a node."""
     loader: str
     libraries: tuple[str, ...]
-    """Folders."""
+    """The directories of the bundled shared libraries."""
 
     def python(self, module: str, *arguments: str, package: str = __package__) -> list[str]:
-        """The command that runs a module of this package, whatever else is in the image."""
+        """Return the command that runs `main` of one of `package`'s modules with the bundled Python."""
         code = (
             f"import sys; sys.path.insert(0, {self.prefix + str(ROOT)!r}); "
             f"from {package} import {module}; {module}.main()"
@@ -60,14 +60,16 @@ class Image:
         return [*self.program(code), *arguments]
 
     def program(self, code: str) -> list[str]:
-        """The command that runs a text of ours, which needs nothing but Python."""
+        """Return the command that runs `code` with the bundled Python, isolated from the image's own
+        packages."""
         folders = ":".join(self.prefix + folder for folder in self.libraries)
         loading = [self.prefix + self.loader, "--library-path", folders, self.prefix + machine.python()]
         return [*loading, "-I", "-S", "-c", code]
 
 
 def own(engine: Engine, tell: Callable[[str], None]) -> Image:
-    """The one made from this machine's files alone: it has the agent of this project."""
+    """Return the default image, which has only this machine's files and this project's agent. Builds it if
+    needed."""
     try:
         sources, programs = machine.sources(), machine.programs()
         name = f"{_OWN}:{machine.fingerprint([*programs, *sources])}"
@@ -89,7 +91,7 @@ def own(engine: Engine, tell: Callable[[str], None]) -> Image:
 
 
 def with_packages(engine: Engine, base: Image, names: Sequence[str], tell: Callable[[str], None]) -> Image:
-    """Return our own image `base`, with these Python packages and their dependencies installed in it."""
+    """Return the default image `base`, with these Python packages and their dependencies installed in it."""
     if not (files := packages.files_with_dependencies(packages.require(names))):
         return base
     paths = [path for path, _ in files]
@@ -107,7 +109,10 @@ def with_packages(engine: Engine, base: Image, names: Sequence[str], tell: Calla
 
 
 def foreign(engine: Engine, base: Image, wanted: str, tell: Callable[[str], None]) -> Image:
-    """One by name, or made by a Dockerfile (`wanted` is its path, or its folder's). `base` is our own."""
+    """Return a third-party image with the files of the default image `base` added under `bundle.PREFIX`.
+
+    `wanted` is an image name, or the path of a Dockerfile or its directory.
+    """
     path = Path(wanted)
     if path.is_dir() and (path / "Dockerfile").exists():
         path = path / "Dockerfile"
@@ -131,7 +136,7 @@ def foreign(engine: Engine, base: Image, wanted: str, tell: Callable[[str], None
 
 
 def _made_by(engine: Engine, dockerfile: Path, tell: Callable[[str], None]) -> str:
-    """Build it, as `docker build` does: the engine knows by itself what has changed."""
+    """Build a Dockerfile and return the image's name. The engine's cache skips unchanged steps."""
     name = f"{_FOREIGN}:{hashlib.sha256(str(dockerfile.resolve()).encode()).hexdigest()[:12]}"
     try:
         tell(f"building {dockerfile}")
@@ -191,7 +196,7 @@ def _build(
 
 
 def _every(seconds: float, tell: Callable[[str], None]) -> Callable[[str], None]:
-    """Tells a line now and then."""
+    """Return a function that forwards at most one line every `seconds` to `tell`, and drops the others."""
     last = time.monotonic()
 
     def say(line: str) -> None:

@@ -1,8 +1,9 @@
-"""Removes what killed runs left on a Docker engine, and nothing else.
+"""Removes the leftovers of killed runs from a Docker engine, and nothing else.
 
-A run's containers end with the harness. There remain its network, containers that were made and never
-started, and if its hub was killed before it could heal, cuts, and adopted containers that are dead or paused.
-A run is alive as long as its hub runs; one whose hub was made a moment ago may be about to start it.
+A run's containers exit with the harness. Its network remains, and so do containers that were created but
+never started. If the hub was killed before it could heal, cuts remain too, and adopted containers may be
+stopped or paused. A run counts as alive while its hub is running. A hub that was just created may be about to
+start.
 """
 
 from __future__ import annotations
@@ -20,17 +21,17 @@ from splitbrain.harness.worlds.docker import faults, images
 from splitbrain.harness.worlds.docker.engine import ADOPTED, HUB, IMAGE, RUN, Engine
 
 _NAMELESS = "<none>:<none>"
-"""What older engines call an image of a build that did not come to its end."""
+"""The tag that older engines report for the image of an unfinished build."""
 
 _STARTING_SECONDS = 10.0
-"""From the making of a container to its start, on a busy machine."""
+"""The longest time from the creation of a container to its start, on a busy machine."""
 
 
 def clean(engine: Engine) -> Iterator[str]:
-    """Remove it; tells each thing that was removed. Images go, too, unless a run or anybody's container needs
-    them."""
+    """Remove the leftovers, and yield a description of each. Also removes the images that no run or container
+    uses."""
     with engine.complaints("remove what is left of killed runs"):
-        # Who is alive is asked afterwards, so that it holds for all that is found.
+        # List the live runs last, so that a run which has just started is not taken for dead.
         containers, networks = _containers(engine), engine.api.networks(filters={"label": RUN})
         alive = _alive(engine)
         for container in containers:
@@ -42,7 +43,7 @@ def clean(engine: Engine) -> Iterator[str]:
         for network in networks:
             if network["Labels"][RUN] not in alive and engine.remove_network(network["Id"]):
                 yield f"network {network['Name']}"
-        if engine.api.images(filters={"label": images.LOADING}):  # or no run has ever been here
+        if engine.api.images(filters={"label": images.LOADING}):  # otherwise no run has ever used this engine
             yield from _remove_cuts(engine)
         if not _alive(engine):
             for image in engine.api.images(filters={"label": IMAGE}):
@@ -57,7 +58,7 @@ def _remove_cuts(engine: Engine) -> Iterator[str]:
     host = {"network_mode": "host", "cap_add": ["NET_ADMIN"]}
     sweeper = engine.start(uuid.uuid4().hex[:8], HUB, own.name, own.python("hub", "sweep"), host=host)
     found = json.loads(sweeper.read_line())
-    # Who is alive is asked afterwards, so that it holds for all that have cuts.
+    # List the live runs last, so that a run which has just added cuts is not taken for dead.
     dead = sorted(set(found) - _alive(engine))
     sweeper.write(json.dumps(dead).encode() + b"\n")
     sweeper.end()
@@ -66,12 +67,13 @@ def _remove_cuts(engine: Engine) -> Iterator[str]:
 
 
 def _undo_faults(engine: Engine, hub: str) -> Iterator[str]:
-    """Have adopted containers run again, as far as the hub has noted that they do not (`faults`)."""
+    """Restart or unpause the adopted containers that a dead hub's notes list (`faults`), and yield a line for
+    each."""
     try:
         archive = engine.archive(hub, faults.FOLDER)
     except Exception as error:
         if engine.is_not_found(error):
-            return  # it never got so far
+            return  # the hub died before it created the directory
         raise
     with archive:
         for file in filter(tarfile.TarInfo.isfile, archive):
@@ -82,12 +84,12 @@ def _undo_faults(engine: Engine, hub: str) -> Iterator[str]:
                     name = engine.api.inspect_container(container)["Name"].removeprefix("/")
                     yield f"faults of {name}: it runs again"
             except Exception as error:
-                if not engine.is_not_found(error):  # or its owner has removed it
+                if not engine.is_not_found(error):  # a container that its owner removed needs nothing
                     raise
 
 
 def _alive(engine: Engine) -> set[str]:
-    """The runs whose hubs run. Waits for those that may be about to."""
+    """Return the names of the runs whose hubs are running, after waiting for hubs that are about to start."""
     while True:
         now = datetime.fromisoformat(engine.api.info()["SystemTime"]).timestamp()
         hubs = [one for one in _containers(engine) if one["Names"][0].endswith(f"-{HUB}")]

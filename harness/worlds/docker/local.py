@@ -1,8 +1,7 @@
-"""The Docker engine as seen from a container of ours on its machine: by its socket, and by nothing but the
-standard library.
+"""A minimal Docker client for the hub's container. It uses the engine's Unix socket and only the standard
+library.
 
-The methods have the names and meanings of those of the SDK's client, so that what needs only these works with
-either (`faults`).
+Its methods have the names and meanings of the SDK client's, so that `faults` works with either.
 """
 
 from __future__ import annotations
@@ -18,16 +17,16 @@ from typing import Any
 from urllib.parse import urlencode
 
 SOCKET = "/run/docker.sock"
-"""Where the engine's socket is in such a container."""
+"""The path at which the engine's socket is mounted in the hub."""
 
 _TIMEOUT_SECONDS = 120.0
 _HEADER = struct.Struct(">BxxxL")
-"""Before each piece of output: which stream it is of, and how long it is."""
+"""The header of each frame of output: stdout or stderr, and the length."""
 _CHUNK_BYTES = 1 << 16
 
 
 class EngineError(Exception):
-    """The engine refuses; the message is its own."""
+    """An error response from the engine, with the engine's own message."""
 
     def __init__(self, status_code: int, message: str) -> None:
         super().__init__(message)
@@ -35,17 +34,18 @@ class EngineError(Exception):
 
 
 class LocalEngine:
-    """Every call is a connection of its own, so threads may share it. Raises EngineError, and OSError."""
+    """A thread-safe client of the engine, with one connection per call. Methods raise EngineError or
+    OSError."""
 
     def inspect_container(self, container: str) -> Any:
         return self._ask("GET", f"/containers/{container}/json")
 
     def start(self, container: str) -> None:
-        """No-op if it runs."""
+        """Start the container, unless it is running."""
         self._ask("POST", f"/containers/{container}/start")
 
     def kill(self, container: str, signal: str = "SIGKILL") -> None:
-        """With SIGKILL it has ended when this returns."""
+        """Send a signal to the container. With SIGKILL, wait until it has exited."""
         self._ask("POST", f"/containers/{container}/kill?signal={signal}")
 
     def pause(self, container: str) -> None:
@@ -55,8 +55,11 @@ class LocalEngine:
         self._ask("POST", f"/containers/{container}/unpause")
 
     def watch(self, container: str) -> Callable[[], int]:
-        """Its next end counts, also if it runs again right after that. Calling the result waits for it, and
-        gives the exit status."""
+        """Start watching for the container's next exit. Return a function that waits for it and returns the
+        status.
+
+        The exit is seen even if the container restarts right after it.
+        """
         began = time.time()
         response = self._begin("POST", f"/containers/{container}/wait", timeout=None)
 
@@ -66,13 +69,13 @@ class LocalEngine:
             if not said:
                 raise ConnectionResetError("the engine has ended")
             status: int = json.loads(said)["StatusCode"]
-            # Of one that runs again by then the engine says 0, whatever it was.
+            # The engine reports 0 for a container that has already restarted.
             return status or self._died_with(container, began)
 
         return wait
 
     def _died_with(self, container: str, since: float) -> int:
-        """The exit status of its last end since that time, as the engine's events have it."""
+        """Return the status of the container's last exit after `since`, according to the engine's events."""
         filters = json.dumps({"container": [container], "event": ["die"]})
         query = urlencode({"since": f"{since:.9f}", "until": f"{time.time():.9f}", "filters": filters})
         with self._begin("GET", f"/events?{query}") as response, _unbroken():
@@ -80,13 +83,14 @@ class LocalEngine:
         return int(died[-1]["Actor"]["Attributes"].get("exitCode", 0)) if died else 0
 
     def remove_container(self, container: str) -> None:
-        """Whether or not it runs."""
+        """Remove the container, killing it if it is running."""
         self._ask("DELETE", f"/containers/{container}?force=1&v=1")
 
     def logs(self, container: str, *, terminal: bool, since: str | None) -> Iterator[bytes]:
-        """What it says from now on, or since a time (in seconds, with a fraction), until it ends.
+        """Yield the container's output until it exits, starting now or at the Unix time `since`.
 
-        `terminal`: whether the container has one."""
+        `terminal` says whether the container has a TTY, in which case the output is not framed.
+        """
         beginning = {"tail": "0"} if since is None else {"since": since}
         query = urlencode({"follow": "1", "stdout": "1", "stderr": "1", **beginning})
         response = self._begin("GET", f"/containers/{container}/logs?{query}", timeout=None)
@@ -104,7 +108,8 @@ class LocalEngine:
         return made
 
     def exec_start(self, made: str) -> Iterator[tuple[int, bytes]]:
-        """Starts it. What it says until it ends, with the number of the file descriptor."""
+        """Start a command that `exec_create` prepared, and return an iterator of (file descriptor,
+        output)."""
         return _pieces(self._begin("POST", f"/exec/{made}/start", {"Detach": False, "Tty": False}, None))
 
     def exec_inspect(self, made: str) -> Any:
@@ -136,7 +141,8 @@ class LocalEngine:
 
 @contextmanager
 def _unbroken() -> Iterator[None]:
-    """An engine that ends in the middle of its answer is an OSError, as one that is not there."""
+    """Convert a truncated HTTP response into an OSError, the same kind of error as for an unreachable
+    engine."""
     try:
         yield
     except http.client.HTTPException as error:

@@ -1,11 +1,11 @@
-"""Pid 1 of a node's container: the init of the `netns` world, with the harness on its standard streams.
+"""Pid 1 of a node's container. It runs `node.init`, with the harness on its standard streams.
 
     python -m splitbrain.harness.worlds.docker.node HOME [disk]
 
-`disk`: its disk can be harmed, and its power cut (`worlds.power`).
+`disk` enables disk and power faults (`node.power`).
 
-It greets the harness with the number of its interface's other end, and the address of its own: by these the
-hub knows it.
+Its greeting has the index of its interface's veth peer, and its own MAC address. The hub identifies the node
+by these.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from splitbrain.harness.worlds.node.power import Machine
 
 
 def main() -> None:
-    """Serve until the harness is gone; the container ends with this process."""
+    """Serve until the harness disconnects. The container exits with this process."""
     home, *disk = sys.argv[1:]
     os.makedirs(f"{home}/data", exist_ok=True)
     os.chdir(home)

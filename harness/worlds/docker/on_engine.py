@@ -1,4 +1,5 @@
-"""What a run has on a Docker engine, whose ever the nodes are: a hub, ways to them, places for clients."""
+"""The parts that new and adopted Docker clusters share: the hub, connections to nodes, and client
+containers."""
 
 from __future__ import annotations
 
@@ -28,30 +29,31 @@ CAPABILITIES = shapes.KERNELS | {"commands", "clients", "users", "kill", "pause"
 
 
 class OnEngine(OnDisks):
-    """For clusters of containers. Belongs to the event loop on which it is booted."""
+    """The base class of clusters whose nodes are containers. It is bound to the event loop on which it
+    boots."""
 
     _network: str
-    """The engine's name of the network that all nodes are on."""
+    """The name or id of the Docker network that all nodes are on."""
 
     def __init__(
         self, engine: Engine, own: images.Image, run_name: str, nodes: Sequence[str], directory: Path
     ) -> None:
-        """`own`: the image of hub and clients."""
+        """`own` is the image for the hub and the clients."""
         super().__init__(nodes, directory)
         self.run_name = run_name
         self._engine = engine
         self._own = own
         self._attached: dict[str, Attached] = {}
-        """All containers of ours, by what they are."""
+        """The containers that this run created, by role."""
         self._hub: Channel | None = None
         self._hub_network = ""
-        """Where that is, as it says."""
+        """The identifier of the hub's network namespace, from its greeting."""
 
     def address(self, node: str) -> str:
         raise NotImplementedError
 
     def container(self, node: str) -> str:
-        """The node's, as the engine knows it."""
+        """Return the name of the node's container."""
         raise NotImplementedError
 
     # --- Containers
@@ -64,7 +66,8 @@ class OnEngine(OnDisks):
             raise SetupError(f"no logs can be kept in {self._directory}: {error}") from error
 
     async def _open_hub(self, *arguments: str, labels: Mapping[str, str] | None = None, **host: Any) -> None:
-        """First of all: who cleans up knows by its hub that a run is alive."""
+        """Start the hub. It must be the first container, because `clean` takes a run without a hub for
+        dead."""
         host = {"network_mode": "host", "cap_add": ["NET_ADMIN", "NET_RAW"], **host}
         command = self._own.python("hub", *arguments)
         end, self._hub_network = await on_thread(
@@ -73,7 +76,8 @@ class OnEngine(OnDisks):
         self._hub = Channel(end.socket, "the hub of the docker world", lambda notice: None, lambda: None)
 
     async def _make_rules(self, ports: Sequence[Sequence[tuple[int, str]]]) -> None:
-        """`ports`: of each node, the numbers of interfaces that lead there, and the addresses of its own."""
+        """Have the hub create its nftables rules. `ports` lists each node's (bridge port index, MAC address)
+        pairs."""
         try:
             await self._request_hub({"op": "boot", "run": self.run_name, "ports": ports})
         except InjectionError as error:
@@ -85,7 +89,7 @@ class OnEngine(OnDisks):
     def _start(
         self, role: str, image: str, command: Sequence[str], **settings: Any
     ) -> tuple[HarnessEnd, Any]:
-        """Start a container of ours; returns our end of it, and its greeting."""
+        """Start one of the run's containers, and return the harness's end of its stream and its greeting."""
         return self._greeted(self._attach(role, image, command, **settings), self._name(role))
 
     def _greeted(self, attached: Attached, name: str) -> tuple[HarnessEnd, Any]:
@@ -109,7 +113,7 @@ class OnEngine(OnDisks):
     # --- Nodes
 
     def _get(self, node: str, path: str) -> bytes:
-        """A file of the node."""
+        """Return the contents of a file in the node's container. Raises FileNotFoundError."""
         try:
             with self._engine.complaints(f"read {path} of {node}"):
                 archive = self._engine.archive(self.container(node), path)
@@ -126,7 +130,7 @@ class OnEngine(OnDisks):
     def enter(self, node: str) -> str:
         return f"docker exec -it {self.container(node)} sh"
 
-    # --- Links, and those who are not nodes
+    # --- Links and clients
 
     async def cut(self, links: Iterable[Link]) -> None:
         await self._request_hub({"op": "cut", "links": numbered(links, self._index)})
@@ -140,7 +144,8 @@ class OnEngine(OnDisks):
         return await on_thread(self._reset_in, node, json.dumps({"peers": peers, "spared": spared}))
 
     def _reset_in(self, node: str, order: str) -> Sequence[Stream]:
-        """A node may not change its network: a container that joins it for a moment may."""
+        """Reset connections from a temporary container in the node's network, since the node lacks
+        NET_ADMIN."""
         command = self._own.python("reset", order, package=worlds.__name__)
         host = {"network_mode": f"container:{self.container(node)}", "cap_add": ["NET_ADMIN"]}
         role = f"reset-{node}"
@@ -165,8 +170,8 @@ class OnEngine(OnDisks):
         self, factory: Callable[[], asyncio.Protocol], node: str, port: int
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
         loop = asyncio.get_running_loop()
-        # On the engine's machine this process is on the bridge, as the hub is: what comes from there is not
-        # forwarded, and meets no cut. The network of a rootless or remote engine is elsewhere.
+        # A process in the hub's network namespace reaches the bridge directly. Its packets are not forwarded,
+        # so cuts do not affect them. A rootless or remote engine needs the relay.
         if self._hub_network != hub.network():
             sock = await on_thread(self._relay, self.address(node), port)
         else:
@@ -181,7 +186,7 @@ class OnEngine(OnDisks):
             raise
 
     def _relay(self, address: str, port: int) -> socket.socket:
-        """A stream by way of the hub, which has the bridge."""
+        """Open a connection through a relay process in the hub, which can reach the bridge."""
         stream = self._engine.execute(self._attached[HUB].container, self._own.python("relay"))
         stream.write(f"{address} {port}\n".encode())
         answer = stream.read_line()
@@ -195,19 +200,20 @@ class OnEngine(OnDisks):
         return await ClientHost.on(attached.as_socket(), self._directory / "clients.log")
 
     def _names(self) -> dict[str, str]:
-        """What clients on the network know by name, besides what that tells them."""
+        """Return the extra /etc/hosts entries for clients, beyond what Docker's DNS resolves."""
         return {}
 
     def _start_clients(self, at: str | None) -> Attached:
-        """A client may need any library of this machine, so it has this machine's files, where they are."""
+        """Start a client host container. It mounts this machine's libraries, since a client may import any of
+        them."""
         role = "clients" if at is None else f"clients-at-{at}"
-        if role in self._attached:  # it has ended, and its name is free once nothing is left of it
+        if role in self._attached:  # an earlier one has exited; its name is free once it is removed
             self._engine.await_removal(self._attached[role].container)
         if at is None:
             host: dict[str, Any] = {"network_mode": self._network, "extra_hosts": self._names()}
         else:
             host = {"network_mode": f"container:{self.container(at)}"}
-        # The run's own folder tells another machine's files from this one's.
+        # Mounting the run's directory fails on a remote engine, whose /usr would be the wrong one.
         host["mounts"] = [
             {"Type": "bind", "Source": path, "Target": path, "ReadOnly": True}
             for path in [*bundle.folders_of_libraries(), str(self._directory)]

@@ -1,11 +1,10 @@
-"""Joins a container's standard streams to a socket, for what the harness cannot reach by itself.
+"""Relays a container's standard streams to a socket that the harness cannot reach directly.
 
     python -m splitbrain.harness.worlds.docker.relay [clients]
 
-That is a node's port, of which the first line says address and port, or the process of clients, which is this
-one.
-
-A relay to a node answers with one line: empty if it is connected, or errno.
+Without an argument, it reads one line with a node's address and port, and connects there. It responds with
+one line: empty on success, and otherwise the errno. With `clients`, it relays to a `node.client_host` that
+runs in this same process.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ def main() -> None:
 def _relay() -> None:
     line = b""
     while not line.endswith(b"\n"):
-        line += os.read(0, 1)  # no byte more: the rest is for the node
+        line += os.read(0, 1)  # do not read ahead: the rest is for the node
     address, port = line.split()
     try:
         sock = socket.create_connection((address.decode(), int(port)))
@@ -45,7 +44,7 @@ def _host_clients() -> None:
     from splitbrain.harness.worlds.node import client_host
 
     ours, theirs = socket.socketpair()
-    # What a client prints must not come where the harness reads its answers.
+    # Redirect stdout, so that a client's prints cannot corrupt the responses.
     outlet = os.dup(1)
     os.dup2(2, 1)
     threading.Thread(target=_carry_in, args=(ours,), daemon=True).start()
@@ -59,7 +58,7 @@ def _carry_in(sock: socket.socket) -> None:
         while data := os.read(0, _CHUNK_BYTES):
             sock.sendall(data)
     except OSError:
-        pass  # the other direction ends, too, and says so
+        pass  # the other direction fails too, and reports it
     sock.shutdown(socket.SHUT_WR)
 
 
@@ -69,7 +68,7 @@ def _carry_out(sock: socket.socket, outlet: int) -> None:
             while data:
                 data = data[os.write(outlet, data) :]
     except OSError:
-        pass  # reset, or nobody reads: the stream ends
+        pass  # reset, or the harness has stopped reading
 
 
 if __name__ == "__main__":

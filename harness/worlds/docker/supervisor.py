@@ -1,18 +1,18 @@
-"""Does to one adopted container what a node's init does on a node of ours. Lives in the hub.
+"""Controls one adopted container, as the init controls a regular node. Runs in the hub.
 
     python -m splitbrain.harness.worlds.docker.supervisor CONTAINER
 
-The requests are those of `node.init`, and so are rules 3 and 4 there. What differs:
+It handles the requests of `node.init`, and follows that module's rules 3 and 4. The differences are:
 
-    spawn, alone    the container's own program, whatever was named: taken over if it runs (at first, and
-                    after a crash from which a restart policy has brought it back), and else started as it was
+    spawn, alone    ignores argv. It takes over the container if that is running (at first, or after a
+                    restart policy has restarted it), and otherwise starts it with its original command
     spawn           `docker exec`
-    terminate       the signal that stops this container
-    pause           the engine freezes the container, all at once
-    kill            the engine kills the container, and with it goes its network
+    terminate       sends the container's stop signal
+    pause           the engine freezes the whole container at once
+    kill            the engine kills the container, which also removes its network interfaces
 
-What the container says is followed by the engine's logs. It is never stopped or harmed by the end of this
-process: what was done to it is noted (`faults`), and the hub undoes it.
+The container's output comes from the engine's logs. The supervisor's own exit never affects the container.
+Its faults are recorded (`faults`), and the hub undoes them.
 """
 
 from __future__ import annotations
@@ -34,14 +34,14 @@ from splitbrain.harness.worlds.node import framing
 _POLL_SECONDS = 0.01
 _ENGINE_SECONDS = 0.5
 _CONFLICT = 409
-"""The engine's status where a container is not in the state for it."""
+"""The HTTP status for a request that the container's current state forbids."""
 _CANNOT_START = (126, 127)
 _UNREACHABLE = 255
-"""Exit statuses, as of shells and of `ssh`."""
+"""The exit status of a command whose container is paused or stopped, as `ssh` has for an unreachable host."""
 
 
 class Refused(Exception):
-    """The request cannot be fulfilled; the message goes back as the answer."""
+    """An error for a request that cannot be fulfilled. Its message is sent as the response."""
 
 
 def main() -> None:
@@ -51,7 +51,7 @@ def main() -> None:
 
 
 def serve(control: socket.socket, container: _Container) -> NoReturn:
-    """Answer requests until the harness is gone."""
+    """Handle requests until the harness disconnects, then exit."""
     while True:
         message, fds, _, _ = socket.recv_fds(control, framing.MESSAGE_BYTES_MAX, 2, socket.MSG_CMSG_CLOEXEC)
         if not message:
@@ -74,12 +74,12 @@ class _Container:
         self._control = control
         self._engine = LocalEngine()
         self._life: threading.Thread | None = None
-        """Follows what the container's program says, up to its end."""
+        """The thread that copies the container's output to the log, and then reports its exit."""
         self._asked = False
-        """Whether that end was asked for."""
+        """Whether the harness requested the container's exit."""
         self._ended_at: str | None = None
         self._commands: dict[int, int] = {}
-        """Process ids on the engine's machine, by the ids of their requests."""
+        """The pids of running commands on the engine's host, by request id."""
 
     def send(self, message: dict[str, Any]) -> None:
         try:
@@ -116,7 +116,7 @@ class _Container:
     def _state(self) -> Any:
         return self._engine.inspect_container(self._name)["State"]
 
-    # --- The container's own program
+    # --- The container's main process
 
     def _start(self, number: int, log: int) -> None:
         state = self._state()
@@ -145,7 +145,7 @@ class _Container:
         except EngineError as error:
             if error.status_code != _CONFLICT:
                 raise
-            self._asked = False  # it has just ended by itself
+            self._asked = False  # it has just exited by itself
 
     def _follow(self, number: int, log: int, container: Any, end: Callable[[], int]) -> None:
         try:
@@ -157,12 +157,12 @@ class _Container:
         self._ended_at = f"{time.time():.9f}"
         status = self._status(end)
         os.close(log)
-        # It ran when it was found, and is to run in the end, also if it has crashed.
+        # Record crashes too: the container was running when it was adopted, so it must be restarted.
         self._note.write(container["State"]["StartedAt"])
         self._tell_end(number, status, self._asked)
 
     def _status(self, end: Callable[[], int]) -> int:
-        """How it ended, also if the engine is started again meanwhile."""
+        """Wait for the container's exit status, retrying if the engine restarts meanwhile."""
         while True:
             try:
                 return end()
@@ -171,7 +171,7 @@ class _Container:
             try:
                 end = self._engine.watch(self._name)
             except EngineError:
-                return 128 + signal.SIGKILL  # somebody has removed it
+                return 128 + signal.SIGKILL  # the container was removed
             except OSError:
                 pass  # the engine is not back yet
 
@@ -184,7 +184,7 @@ class _Container:
         except EngineError as error:
             if error.status_code != _CONFLICT:
                 raise
-            # Paused or dead it runs nothing. That is no mistake of who asks: `ssh` tells it so, too.
+            # A paused or stopped container runs nothing. Report that as `ssh` would, not as a caller's error.
             _write(fds[1], f"{error}\n".encode())
             self._tell_end(request["id"], _UNREACHABLE, asked=False)
             return
@@ -203,7 +203,7 @@ class _Container:
             if (pid := self._commands.get(number)) is not None:
                 os.killpg(pid, signal.SIGKILL)
         except ProcessLookupError:
-            pass  # it has just ended
+            pass  # it has just exited
 
     def _await_command(
         self, number: int, made: str, output: Iterator[tuple[int, bytes]], outlets: dict[int, int]
@@ -222,7 +222,7 @@ class _Container:
 
 
 def _wait_status(status: int) -> int:
-    """As wait(2) has it. The engine tells an end by a signal as shells do: 128 and its number."""
+    """Convert the engine's exit code, which is 128 + N after signal N, to a wait(2) status."""
     return status - 128 if status - 128 in signal.valid_signals() else status << 8
 
 

@@ -1,19 +1,19 @@
-"""What happens on the links between a bridge's nodes: cuts, and packets that are lost, come twice or later.
+"""Cuts and shapes the links between nodes that are attached to a Linux bridge.
 
 Theory of operation
 -------------------
-All of it is decided in the middle, beyond reach of who is behind a port: by one nftables table in the
-network namespace that has the bridge. Its rules know a link by the ports where a packet comes in and goes
-out, whatever the addresses and the protocol, and each change is one transaction. In this order:
+One nftables table, in the bridge's network namespace, decides what happens to each packet. Nodes cannot reach
+it. Its rules identify a link by the input and output ports, regardless of addresses and protocol, and each
+change is one transaction. The rules apply in this order:
 
-    ARP passes: it carries nobody's data, and neighbour entries that time out in a cut would delay the heal
-    what is cut is dropped
-    what is shaped waits in a queue of the port where it leaves, if the kernel has netem (`netem`); else it is
-    dropped, since a process of ours carries it (`switch`)
-    all else is the kernel's alone, and as fast as ever
+1. ARP passes. It carries no payload, and neighbour entries that expired during a cut would delay the heal.
+2. Packets on cut links are dropped.
+3. Packets on shaped links go to a queue of the output port, if the kernel has netem (`netem`). Otherwise
+   they are dropped, because the user-space switch forwards them (`switch`).
+4. The kernel forwards all other packets at full speed.
 
-A node may have a port on each of several bridges, and other ones when it comes back from a restart. These are
-known only once it runs, so while one is expected back and links are cut or shaped, new ports carry nothing.
+A node may have a port on each of several bridges, and gets new ports when it restarts. These are known only
+once it runs. So while a node is expected back and any link is cut or shaped, unknown ports carry nothing.
 """
 
 from __future__ import annotations
@@ -27,32 +27,33 @@ from splitbrain.harness.worlds.links.nft import Nftables, NftablesError
 from splitbrain.harness.worlds.links.switch import Switch, Way
 
 Link = tuple[int, int]
-"""Sender and receiver, by their numbers."""
+"""A directed link: the numbers of the sending and the receiving node."""
 Shapes = Sequence[tuple[Mapping[str, Any], Sequence[Link]]]
 """Each shape, as the fields of `worlds.Shape`, and the links that have it."""
 
 
 def shaped_by() -> str:
-    """What shapes links on bridges here, and why not the best. Only for a network that is nobody else's."""
+    """Return "netem", or the fallback and the reason for it. Call this only in a private network
+    namespace."""
     missing = netem.missing()
     return "netem" if missing is None else f"splitbrain's own switch, since {missing}"
 
 
 class Port(NamedTuple):
-    """Where a node hangs on a bridge."""
+    """The bridge port to which a node is attached."""
 
     name: str
     address: str
-    """Of the node's own interface there."""
+    """The MAC address of the node's interface behind this port."""
 
 
 class Bridge:
-    """The links between nodes, each of which has a number."""
+    """The fault state of the links on a bridge. Nodes are identified by number."""
 
     def __init__(self, table: str, ports: Sequence[Sequence[Port]], switch: Switch | None = None) -> None:
-        """`ports`: those of each node. `switch`: without one, it is made when it is needed.
+        """`ports` lists the ports of each node. Without `switch`, one is created on demand.
 
-        Raises OSError without the library, and NftablesError if the kernel refuses rules on a bridge.
+        Raises OSError if libnftables is missing, and NftablesError if the kernel refuses bridge rules.
         """
         self._table = f"bridge {table}"
         self._handle = netem.handle_of(table)
@@ -60,13 +61,13 @@ class Bridge:
         self._cut: Sequence[Link] = ()
         self._shapes: Shapes = ()
         self._queues: Mapping[tuple[str, str, str], str] | None = {}
-        """Ports in and out, a protocol or "", and netem's queue for what goes that way; None while the switch
-        carries that."""
+        """The netem queue for each (input port, output port, protocol or ""). None while the switch is in
+        use."""
         self._has_netem: bool | None = None
         self._switch = switch
         self._expected: set[int] = set()
         self._known: set[str] = set()
-        """While a node is expected: the ports that are nobody's new ones."""
+        """The interfaces that are known not to be new ports of an expected node."""
         self._nft = Nftables()
         self._nft.run(
             f"""
@@ -85,7 +86,8 @@ class Bridge:
         )
 
     def cut(self, links: Sequence[Link]) -> None:
-        """Drop what goes over these links, and over no other. NftablesError: nothing has changed."""
+        """Drop all packets on `links`, and heal all other links. If this raises NftablesError, nothing
+        changed."""
         before, self._cut = self._cut, [(sender, receiver) for sender, receiver in links]
         try:
             self._apply()
@@ -96,8 +98,11 @@ class Bridge:
             self._carry()
 
     def shape(self, shapes: Shapes) -> None:
-        """Shape these links, and no others. Meanwhile packets may come twice, and none is lost but those that
-        waited. Raises NftablesError and OSError: nobody knows then how links are."""
+        """Apply `shapes`, and unshape all other links.
+
+        During the change packets may be duplicated, and only queued ones are lost. Raises NftablesError or
+        OSError, after which the state of the links is unknown.
+        """
         self._queues = self._queue(shapes)
         self._shapes = shapes
         if self._queues is None:
@@ -107,21 +112,21 @@ class Bridge:
             self._switch.carry([])
 
     def expect(self, node: int) -> None:
-        """The node is about to start, and to have new ports."""
+        """Announce that the node is about to start with new ports, which are blocked until `found`."""
         if not self._expected:
             self._known = {name for _, name in socket.if_nameindex()}
         self._expected.add(node)
         self._apply()
 
     def found(self, node: int, ports: Sequence[Port]) -> None:
-        """The node's ports are these from now on, and it is expected no more."""
+        """Record the new ports of a node, and apply the current cuts and shapes to them."""
         self._ports[node] = ports
         self._known.update(port.name for port in ports)
         self._expected.discard(node)
         self.shape(self._shapes)
 
     def remove(self) -> None:
-        """Make every link whole, for good. Raises NftablesError and OSError for what was gone already."""
+        """Remove all rules and queues. Raises NftablesError or OSError if they were already gone."""
         if self._queues:
             netem.take_down(self._handle)
         try:
@@ -130,15 +135,15 @@ class Bridge:
             if self._switch is not None:
                 self._switch.carry([])
 
-    # --- Who shapes
+    # --- Shaping, by netem or by the switch
 
     def _queue(self, shapes: Shapes) -> Mapping[tuple[str, str, str], str] | None:
-        """Have netem do it; None if it cannot."""
+        """Install netem queues for the shapes and return them, or return None if netem cannot be used."""
         if not shapes:
             if self._queues:
                 netem.take_down(self._handle)
             return {}
-        there = {name for _, name in socket.if_nameindex()}  # a port goes with its node's network
+        there = {name for _, name in socket.if_nameindex()}  # a port disappears with its node's network
         queues = netem.Queues(self._handle)
         chosen = {
             (port, end, shape["protocol"]): queues.of(end, shape, port)
@@ -153,11 +158,11 @@ class Bridge:
         try:
             queues.put_up()
         except OSError:
-            return None  # of several shapes at one port it may refuse some
+            return None  # netem may refuse some combinations of shapes on one port
         return chosen
 
     def _carry(self) -> None:
-        """Have the switch carry what is shaped and not cut."""
+        """Have the switch forward the links that are shaped and not cut."""
         if self._switch is None:
             self._switch = Switch()
         cut = set(self._cut)
@@ -207,10 +212,10 @@ class Bridge:
 
 
 def _pairs(ways: Sequence[Way]) -> str:
-    """Ports in and out, as elements of a set."""
+    """Format the routes as the elements of an nftables set of (input port, output port)."""
     return ", ".join(f'"{port}" . "{end}"' for port, _, end in ways)
 
 
 def _spoken(protocol: str) -> str:
-    """What a rule for this protocol's packets begins with; for "" it is for all."""
+    """Return the nftables match expression for a protocol, or "" to match all packets."""
     return f"meta l4proto {protocol}" if protocol else ""

@@ -1,12 +1,11 @@
-"""The kernel's netem: an interface loses, doubles, damages and delays what it sends. Not every kernel has it.
+"""Shapes outgoing packets with netem, the kernel's network emulator, through iproute2's `tc`.
 
-An interface gets a queue for each shape, beside the ordinary one, and for each link of a shape that packets
-of one link have to wait for each other. What goes where is chosen by others: rules
-of the bridge (`worlds.bridge`), or filters (`ssh.shaping`). Queues of somebody else's are not touched: an
-interface that has any refuses ours. What waits in one of ours when it goes is lost, as on a cable that is
-pulled.
+Not every kernel has netem. An interface gets a default queue, and one queue per shape. A shape with a rate or
+jitter gets one queue per link, because its packets wait for each other. Packets are assigned to queues by the
+bridge's rules (`links.bridge`) or by filters (`ssh.shaping`).
 
-`tc` is the way to it, of the package iproute2.
+Queues that another program installed are never touched: an interface that has any refuses ours. Removing a
+queue drops the packets in it, like pulling a cable.
 """
 
 from __future__ import annotations
@@ -25,28 +24,28 @@ from typing import Any
 from splitbrain.harness.worlds.shapes import QUEUE_SECONDS, Shape
 
 SHAPES_MAX = 15
-"""Of an interface: sch_prio has so many queues beside the ordinary one."""
+"""The most shapes per interface: sch_prio has 16 bands, and one is the default queue."""
 _PACKETS_MAX = 100_000
-"""Of what a queue holds; the kernel drops the rest, and nobody would have asked for that."""
+"""The packet limit of a queue. It is high because overflow would cause loss that no fault asked for."""
 _PACKETS_MIN, _PACKET_BYTES = 10, 1500
-"""Of what waits for a slow link: netem counts packets, whatever their size."""
+"""The smallest queue of a rate-limited link, and the assumed packet size: netem counts packets, not bytes."""
 _ANY_RATE = "100gbit"
 _CHANCES = 4096
-"""In a table of delays, of which the kernel draws one for each packet."""
+"""The number of entries in a delay distribution table. The kernel draws one for each packet."""
 _DEVIATIONS, _UNIT = 4, 8192
-"""How far such a table reaches, and its number for one of them."""
+"""The range of a distribution table in standard deviations, and the table value of one deviation."""
 
 
 def missing() -> str | None:
-    """Why links cannot be shaped by it here; None if they can. It is tried out on the loopback interface of
-    this network, which is to be nobody else's."""
+    """Return why netem is unavailable, or None. This tests on `lo`, so the network namespace must be
+    private."""
     if shutil.which("tc") is None:
         return "tc (package iproute2) is not installed"
     return None if works("lo") else "the kernel has no netem"
 
 
 def works(interface: str) -> bool:
-    """Whether the interface takes such queues."""
+    """Return whether a netem queue can be installed on the interface."""
     queues = Queues(handle_of("try"))
     queues.of(interface, {"latency_ms": 1.0}, "")
     try:
@@ -58,27 +57,27 @@ def works(interface: str) -> bool:
 
 
 def handle_of(name: str) -> str:
-    """That of all queues of this name's, by which they are found again."""
+    """Return the qdisc handle that is derived from `name`. It identifies the queues for later removal."""
     return f"{zlib.crc32(name.encode()) % 0x7FFF + 1:x}"
 
 
 def ordinary(handle: str) -> str:
-    """The queue beside those of shapes."""
+    """Return the class id of the default queue, which does not shape."""
     return f"{handle}:1"
 
 
 class Queues:
-    """Those that interfaces are to have."""
+    """A set of netem queues for one or more interfaces, built with `of` and then installed with `put_up`."""
 
     def __init__(self, handle: str) -> None:
         self.handle = handle
         self.interfaces: dict[str, list[tuple[Shape, str]]] = {}
-        """The shapes of each, and whose they are alone."""
+        """The queues of each interface, as (shape, link). The link is "" for a shared queue."""
 
     def of(self, interface: str, fields: Mapping[str, Any], link: str) -> str:
-        """The interface's queue for packets that are shaped so (fields of `worlds.Shape`).
+        """Return the class id of the interface's queue for a shape, adding the queue if it is new.
 
-        `link`: tells the link from others whose packets go there as well.
+        `fields` are those of `worlds.Shape`. `link` distinguishes the links that use the same interface.
         """
         shape = Shape(**fields)
         wanted = shape, link if shape.rate_kbit or shape.jitter_ms else ""
@@ -88,9 +87,9 @@ class Queues:
         return f"{self.handle}:{shapes.index(wanted) + 2:x}"
 
     def put_up(self, filters: Sequence[str] = ()) -> None:
-        """Make them, in place of all others of this handle. `filters`: in `tc`'s words.
+        """Install the queues, replacing all others with this handle. `filters` are additional `tc` commands.
 
-        Raises OSError: nothing is shaped then.
+        Raises OSError, after which nothing is shaped.
         """
         take_down(self.handle)
         try:
@@ -112,17 +111,17 @@ class Queues:
 
 
 def take_down(handle: str) -> None:
-    """Remove these queues, wherever there are any. Raises OSError."""
+    """Remove the queues with this handle from all interfaces. Raises OSError."""
     while interfaces := _interfaces(handle):
         try:
             _tc([f"qdisc del dev {interface} root" for interface in sorted(interfaces)])
         except OSError:
-            if _interfaces(handle) == interfaces:  # and none of them has gone by itself
+            if _interfaces(handle) == interfaces:  # retry only if an interface vanished meanwhile
                 raise
 
 
 def _interfaces(handle: str) -> set[str]:
-    """Those that have such queues."""
+    """Return the interfaces that have a queue with this handle."""
     if shutil.which("tc") is None:
         return set()
     said = subprocess.run(["tc", "-json", "qdisc", "show"], capture_output=True, check=False).stdout
@@ -130,9 +129,9 @@ def _interfaces(handle: str) -> set[str]:
 
 
 def _words(shape: Shape) -> str:
-    """netem's for it. A packet may have the luck to be late and come twice: netem draws for each.
+    """Return the netem arguments for a shape. Raises OSError for a combination that netem cannot do.
 
-    Raises OSError for what it cannot do together.
+    netem draws each impairment independently, so a packet may be both late and duplicated.
     """
     limit, words = _PACKETS_MAX, f"loss {shape.lost:.4%} duplicate {shape.twice:.4%}"
     if shape.corrupted:
@@ -141,11 +140,11 @@ def _words(shape: Shape) -> str:
     if (shape.rate_kbit or shape.jitter_ms) and (late or shape.twice):
         raise OSError("netem lets nothing overtake where a link has a rate, or jitter in order")
     if late:
-        # (netem takes no table without a delay.)
+        # netem accepts a distribution table only with a nonzero delay.
         deviation = shape.delay_ms_max / _DEVIATIONS
         words += f" delay {max(shape.latency_ms, 0.001):.3f}ms {deviation:.3f}ms distribution {_table(late)}"
     elif shape.jitter_ms:
-        half = shape.jitter_ms / 2  # without a table, delays are up to so much more or less
+        half = shape.jitter_ms / 2  # without a table, the delay is uniform within +/- half
         words += f" delay {shape.latency_ms + half:.3f}ms {half:.3f}ms"
     elif shape.latency_ms:
         words += f" delay {shape.latency_ms:.3f}ms"
@@ -154,12 +153,12 @@ def _words(shape: Shape) -> str:
         limit = max(_PACKETS_MIN, round(shape.rate_kbit * 1000 / 8 / _PACKET_BYTES * waiting_seconds))
         words += f" rate {shape.rate_kbit:.3f}kbit"
     elif shape.jitter_ms:
-        words += f" rate {_ANY_RATE}"  # only with one do packets keep their order
+        words += f" rate {_ANY_RATE}"  # netem preserves packet order only if a rate is set
     return f"limit {limit} {words}"
 
 
 def _table(late: float) -> str:
-    """The name of a table: most are in time, and so many of all are later, anything up to the most."""
+    """Return the name of the delay table in which the fraction `late` of packets has a uniform delay."""
     return f"late{round(late * _CHANCES)}"
 
 

@@ -1,11 +1,11 @@
-"""nftables through libnftables, in this process and this network namespace.
+"""Runs nftables commands through libnftables, in this process and its network namespace.
 
-One call of `run` is one transaction: all of its commands are in force when it returns, or none is. The `nft`
-program does the same in 5 to 16 ms; through the library, with the context kept, a partition of five nodes
-takes a fraction of a millisecond.
+Each call of `run` is one transaction: either all of its commands take effect, or none does. The `nft` program
+needs 5 to 16 ms for that. With the library and a reused context, partitioning five nodes takes a fraction of
+a millisecond.
 
-The library is loaded by ctypes (its interface is C, and small: libnftables(3)); Debian's package is
-libnftables1, which nothing but that one file is needed from.
+The library is loaded with ctypes; its C interface is small (libnftables(3)). Debian's package is
+libnftables1.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ import threading
 
 
 class NftablesError(Exception):
-    """nftables refused a transaction: nothing of it is in force. The message is nft's own."""
+    """An error for a transaction that nftables refused, so that nothing changed. The message is nft's own."""
 
 
 class Nftables:
-    """A libnftables context: keeps its netlink socket, and with it the namespace it was made in.
+    """A libnftables context. Its netlink socket binds it to the network namespace in which it was created.
 
     Raises OSError if the library is not installed.
     """
@@ -44,7 +44,7 @@ class Nftables:
         library.nft_ctx_buffer_error(self._context)
 
     def run(self, commands: str) -> str:
-        """Apply the commands (nft(8) syntax, one a line) as one transaction; what they print."""
+        """Run the commands (nft(8) syntax, one per line) as one transaction, and return their output."""
         with self._one_at_a_time:
             failed = self._library.nft_run_cmd_from_buffer(self._context, commands.encode())
             # Reading a buffer also empties it: both are read every time.

@@ -1,6 +1,6 @@
-"""What becomes of each packet of a shaped link, where the kernel's netem does not decide it.
+"""Decides what happens to each packet on a shaped link, for kernels without netem.
 
-Processes of ours hold the packets then (`worlds.switch`, `ssh.nfqueue`), and both ask a `Passage`.
+`links.switch` and `ssh.nfqueue` then hold the packets in user space, and both use `Passage`.
 """
 
 from __future__ import annotations
@@ -12,25 +12,24 @@ from splitbrain.harness.worlds.shapes import QUEUE_SECONDS, Shape
 
 
 class Arrival(NamedTuple):
-    """One of a packet's: it may have none, or two."""
+    """One delivery of a packet. A lost packet has none, and a duplicated packet has two."""
 
     due: float
     damaged: bool = False
 
 
 class Passage:
-    """One link of some shape, and the packets on their way there."""
+    """A model of one shaped link, which decides when and whether each packet arrives."""
 
     def __init__(self, shape: Shape) -> None:
         self.shape = shape
         self._free = 0.0
-        """When all that was sent so far has passed the narrow place."""
+        """The time at which all packets so far have passed the rate limit."""
         self._last = 0.0
-        """When the last packet arrives."""
+        """The arrival time of the latest packet."""
 
     def arrivals(self, size: int, now: float) -> list[Arrival]:
-        """When a packet of so many bytes is to arrive that is sent now, each time that it does. It is up to
-        chance."""
+        """Draw the arrivals of a packet of `size` bytes that is sent at `now`."""
         shape, luck = self.shape, random.random()
         if luck < shape.lost:
             return []
@@ -53,10 +52,10 @@ class Passage:
 
 
 def damaged(packet: bytes, transport: int) -> bytes | None:
-    """The packet with a bit of it wrong, so that its checksum is; None if it carries nothing.
+    """Return the packet with one bit flipped, so that its checksum fails, or None if it has no payload.
 
-    `transport`: where TCP's or UDP's header begins. Its first 8 bytes stay as they are: UDP's checksum is
-    among them, and if that became 0, nobody would look at it.
+    `transport` is the offset of the TCP or UDP header. Its first 8 bytes are left intact: they include UDP's
+    checksum, and a checksum of 0 disables verification.
     """
     first = transport + 8
     if len(packet) <= first:

@@ -1,10 +1,10 @@
-"""Streams that are ended from outside: the kernel's own way, as `ss --kill` has it (sock_diag(7)).
+"""Resets TCP connections from outside their processes, as `ss --kill` does (sock_diag(7)).
 
-Both ends find out at once, in whatever they do: theirs was reset, or aborted. Who listens goes on.
+Both ends get an error at once: their connection was reset or aborted. Listening sockets are not affected.
 
     python -m splitbrain.harness.worlds.links.reset '{"peers": [address, ...], "spared": [port, ...]}'
 
-does it in the network where it runs, and tells which there were: a line of JSON.
+resets connections in the current network namespace, and prints them as one line of JSON.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ _ERROR, _DONE = 2, 3
 _HEADER = struct.Struct("=IHHII")
 _ASKED = struct.Struct("=BBBxI")
 _STANDING = sum(1 << state for state in (1, 4, 5, 8))
-"""Of tcp_states.h: established, and half closed."""
+"""The mask of the established and half-closed states in tcp_states.h."""
 _ID = slice(4, 52)
-"""Of a stream, in what is told of it: ports, addresses, interface, cookie."""
+"""The socket id within an inet_diag message: ports, addresses, interface and cookie."""
 _ANSWER_BYTES = 1 << 16
 _FOUR = bytes(10) + b"\xff\xff"
-"""How addresses of IPv4 begin among those of IPv6."""
+"""The prefix of IPv4-mapped IPv6 addresses."""
 
 
 RESETS = frozenset({"resets"})
-"""What worlds can do whose kernels have it."""
+"""The capability of worlds whose kernels can destroy sockets."""
 
 Stream = tuple[tuple[str, int], tuple[str, int]]
-"""By its ends, address and port, whichever end tells of it."""
+"""A TCP connection as its two (address, port) endpoints, sorted so that both ends report the same value."""
 
 
 def main() -> None:
@@ -48,9 +48,9 @@ def main() -> None:
 
 
 def reset(peers: Collection[str], spared: Collection[int] = ()) -> list[Stream]:
-    """Reset what stands between the network that the calling thread is in and these addresses; which it was.
+    """Reset the connections between the calling thread's network namespace and `peers`, and return them.
 
-    `spared`: ports at either end whose streams go on. Raises OSError if the kernel refuses.
+    Connections with a port in `spared`, at either end, are left alone. Raises OSError if the kernel refuses.
     """
     wanted, spared_ports = {_packed(peer) for peer in peers}, set(spared)
     found: list[Stream] = []
@@ -66,7 +66,7 @@ def reset(peers: Collection[str], spared: Collection[int] = ()) -> list[Stream]:
 
 
 def missing() -> str | None:
-    """Why no streams can be reset here; None if they can. Nothing is."""
+    """Return why connections cannot be reset here, or None if they can. The test resets nothing."""
     try:
         with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
             _destroy(kernel, socket.AF_INET, bytes(48))
@@ -76,7 +76,7 @@ def missing() -> str | None:
 
 
 def _standing(kernel: socket.socket, family: int) -> Iterator[bytes]:
-    """What the kernel calls each stream that stands."""
+    """Yield the socket id of each established or half-closed connection."""
     _ask(kernel, _BY_FAMILY, _DUMP, family, bytes(48))
     while True:
         answer = kernel.recv(_ANSWER_BYTES)
@@ -91,7 +91,7 @@ def _standing(kernel: socket.socket, family: int) -> Iterator[bytes]:
 
 
 def _destroy(kernel: socket.socket, family: int, stream: bytes) -> bool:
-    """Whether it was still there."""
+    """Destroy the socket with this id, and return whether it still existed."""
     _ask(kernel, _DESTROY, _ACKNOWLEDGE, family, stream)
     try:
         _raise(kernel.recv(_ANSWER_BYTES))
@@ -106,7 +106,7 @@ def _ask(kernel: socket.socket, kind: int, flags: int, family: int, stream: byte
 
 
 def _raise(answer: bytes) -> None:
-    """What an answer complains of, if it does."""
+    """Raise OSError if the netlink response reports an error."""
     (code,) = struct.unpack_from("=i", answer, _HEADER.size)
     if -code == errno.EOPNOTSUPP:
         raise OSError(-code, "this kernel resets no streams: it was built without INET_DIAG_DESTROY")
@@ -120,7 +120,7 @@ def _packed(address: str) -> bytes:
 
 
 def _in_words(address: bytes) -> str:
-    """As `_comparable` has it."""
+    """Format a 16-byte address from `_comparable` as text."""
     four = address.startswith(_FOUR)
     return (
         socket.inet_ntop(socket.AF_INET, address[12:]) if four else socket.inet_ntop(socket.AF_INET6, address)
@@ -128,7 +128,7 @@ def _in_words(address: bytes) -> str:
 
 
 def _comparable(family: int, address: bytes) -> bytes:
-    """An address of IPv4 is the same to a socket of IPv6."""
+    """Return the address in its 16-byte form, so that IPv4 and IPv4-mapped IPv6 addresses compare equal."""
     return _FOUR + address[:4] if family == socket.AF_INET else address
 
 

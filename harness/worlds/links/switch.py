@@ -1,23 +1,23 @@
-"""Packets that do not go their ordinary way, where the kernel cannot do it: a process of ours carries them.
+"""A user-space switch that shapes links when the kernel has no netem.
 
-It takes the packets of shaped links off their senders' ports on a bridge, and puts them on their receivers'
-when it is their time. The bridge leaves these links to it meanwhile, and all others are the kernel's alone
-(`worlds.bridge`).
+The switch is a child process. It reads the packets of shaped links from their senders' bridge ports, and
+writes them to their receivers' ports when they are due. The bridge drops its own copies of these packets, and
+forwards all others itself (`links.bridge`).
 
 Rules
 -----
-1. A packet is judged when it is sent, by the shape that its link has then. What is due after its link was cut
-   or is ordinary again is lost.
-2. Latency alone lets nothing overtake: packets of a link that are due at the same time keep their order.
-3. Packets arrive as they were sent: with checksums that are left to interfaces, and up to 64 kB in one piece,
-   as senders hand them over. (Kernels before 6.2 cannot tell of such pieces of UDP, and they are lost.)
-   Only one that is damaged gets its checksum here, for the receiver to see that; and of a piece larger than
-   a packet nothing arrives then.
-4. ARP is left to the bridge, as it is by cuts.
+1. A packet's fate is decided when it is sent, by the link's shape at that time. A packet that is due after
+   its link was cut or unshaped is lost.
+2. Latency alone does not reorder: packets of a link that are due at the same time keep their order.
+3. Packets are forwarded as the sender handed them over: with offloaded checksums, and unsegmented up to 64
+   kB. (Kernels before 6.2 cannot describe unsegmented UDP, so that is lost.) Only a packet that is to be
+   corrupted gets its checksum computed here, so that the receiver detects the damage. If it is unsegmented,
+   it is dropped.
+4. ARP is left to the bridge, as it is for cuts.
 
-Messages are lines of JSON, each answered by a line, which is empty or says what went wrong: all that is
-carried from now on, `[[fields of Shape, [[port in, address of the receiver's interface, port out], ...]],
-...]`.
+Each request is one line of JSON that replaces the whole configuration:
+`[[fields of Shape, [[input port, receiver's MAC address, output port], ...]], ...]`. The response is an empty
+line, or an error message.
 """
 
 from __future__ import annotations
@@ -42,29 +42,29 @@ from splitbrain.harness.worlds.links.packet_fate import Passage, damaged
 from splitbrain.harness.worlds.shapes import PROTOCOLS, Shape
 
 Way = tuple[str, str, str]
-"""Port in, address of the receiver's interface, port out."""
+"""A route through the bridge: input port, receiver's MAC address, output port."""
 Carried = Sequence[tuple[Mapping[str, Any], Sequence[Way]]]
-"""Each shape, as the fields of `worlds.Shape`, and where it holds."""
+"""The switch's configuration: the fields of each `worlds.Shape`, and the routes that have that shape."""
 
 FRAME_BYTES_MAX = 1 << 17
 AT_A_TIME = 64
-"""Packets of one sender, until others have their turn."""
+"""How many packets are read from one sender before the next sender's turn."""
 BUFFER_BYTES = 4 << 20
 
 _ETH_P_ALL = 3
-"""With any other protocol the bridge has the packet first, and nothing is seen of it."""
+"""The protocol to bind to. With any other, the bridge takes the packet first and the socket sees nothing."""
 _ETH_P_ARP = 0x0806
 _SOL_PACKET, _PACKET_VNET_HDR, _PACKET_IGNORE_OUTGOING = 263, 15, 23
 _SO_ATTACH_FILTER = 26
 _HEADER_BYTES = 10
-"""Before each packet, here and where it goes: what is left to interfaces (linux/virtio_net.h)."""
+"""The size of the header that precedes each packet and describes its offloads (linux/virtio_net.h)."""
 _NEEDS_CHECKSUM = 1
 _ETHERNET_BYTES = 14
 _ETH_P_IP, _ETH_P_IPV6 = b"\x08\x00", b"\x86\xdd"
 
 
 class Switch:
-    """The process, as the bridge sees it. Whoever has threads makes it before them."""
+    """A handle on the switch process. The constructor forks, so call it before starting any threads."""
 
     def __init__(self) -> None:
         ours, theirs = socket.socketpair()
@@ -77,7 +77,7 @@ class Switch:
         ours.close()
 
     def carry(self, carried: Carried) -> None:
-        """Carry this, and nothing else. Raises OSError: nobody knows then what is carried."""
+        """Replace the switch's configuration. Raises OSError, after which the configuration is unknown."""
         try:
             self._control.write(json.dumps(carried) + "\n")
             self._control.flush()
@@ -111,7 +111,7 @@ def _run(control: socket.socket) -> NoReturn:
 
 
 class _Link(NamedTuple):
-    """From a port to the address of an interface."""
+    """A directed link: the sender's port, and the receiver's MAC address."""
 
     sender: str
     receiver: bytes
@@ -120,12 +120,12 @@ class _Link(NamedTuple):
 class _Carrier:
     def __init__(self) -> None:
         self.senders: dict[socket.socket, str] = {}
-        """Their ports."""
+        """The port on which each capturing socket listens."""
         self._passages: dict[_Link, tuple[Passage, str]] = {}
-        """What happens there, and the receiver's port."""
+        """The model and the output port of each shaped link."""
         self._receivers: dict[str, socket.socket] = {}
         self._waiting: list[tuple[float, int, _Link, bytes]] = []
-        """When each packet is due."""
+        """A heap of the packets in flight, ordered by due time."""
         self._numbers = itertools.count()
 
     def replace(self, carried: Carried) -> None:
@@ -137,7 +137,7 @@ class _Carrier:
                     Passage(Shape(**shape)),
                 )
                 there, _ = before.get(link, (passage, ""))
-                # One that stays has packets on their way, which others are not to overtake.
+                # Keep the model of an unchanged link, so that new packets do not overtake queued ones.
                 self._passages[link] = (there if there.shape == passage.shape else passage), receiver
         wanted: dict[str, set[bytes]] = {}
         for link in self._passages:
@@ -157,7 +157,7 @@ class _Carrier:
         for port in ends - self._receivers.keys():
             with _perhaps_gone():
                 self._receivers[port] = _open(port, 0)
-        # The kernel takes 20 ms for each, and neither packets nor a heal wait for that.
+        # Closing a packet socket takes 20 ms, which must not delay packets or a heal.
         threading.Thread(target=_close, args=(unwanted,), daemon=True).start()
 
     def receive(self, sock: socket.socket) -> None:
@@ -166,7 +166,7 @@ class _Carrier:
             try:
                 frame = sock.recv(FRAME_BYTES_MAX)
             except OSError:
-                return  # there is no more, or the port is gone
+                return  # no more packets, or the port is gone
             link = _Link(port, frame[_HEADER_BYTES : _HEADER_BYTES + 6])
             if link not in self._passages:
                 continue
@@ -192,21 +192,21 @@ class _Carrier:
 
 
 def _protocol(frame: bytes) -> int | None:
-    """The number of what is spoken in it; None if that is not IP."""
+    """Return the IP protocol number of the frame, or None if it is not an IP packet."""
     packet = frame[_HEADER_BYTES + _ETHERNET_BYTES :]
     kind = frame[_HEADER_BYTES + _ETHERNET_BYTES - 2 : _HEADER_BYTES + _ETHERNET_BYTES]
     return packet[9] if kind == _ETH_P_IP else packet[6] if kind == _ETH_P_IPV6 else None
 
 
 def _damaged(frame: bytes) -> bytes | None:
-    """The frame with a bit of it wrong, and with the checksum that it had with the right one; None if it
-    cannot arrive."""
+    """Return the frame with its checksum filled in and then one bit flipped, or None if it must be
+    dropped."""
     flags, pieces, _, _, begin, place = struct.unpack("=BBHHHH", frame[:_HEADER_BYTES])
     packet = bytearray(frame[_HEADER_BYTES:])
     if pieces:
-        return None  # the kernel would cut it up, and give each piece a checksum that is right
+        return None  # the kernel would segment it and compute valid checksums
     if flags & _NEEDS_CHECKSUM:
-        # What is there is the sum of the addresses: the rest is added, as an interface would.
+        # The field holds only the pseudo-header's sum. Complete it, as a network card would.
         summed = bytes(packet[begin:]) + bytes(len(packet[begin:]) % 2)
         total = sum(struct.unpack(f"!{len(summed) // 2}H", summed)) % 0xFFFF
         packet[begin + place : begin + place + 2] = struct.pack("!H", 0xFFFF - total)
@@ -218,7 +218,7 @@ def _damaged(frame: bytes) -> bytes | None:
 
 @contextmanager
 def _perhaps_gone() -> Iterator[None]:
-    """A port goes with its node's network, and nobody sends there any more."""
+    """Suppress ENODEV: a port disappears with its node's network, and then needs no forwarding."""
     try:
         yield
     except OSError as error:
@@ -232,7 +232,7 @@ def _close(socks: Sequence[socket.socket]) -> None:
 
 
 def _open(port: str, protocol: int) -> socket.socket:
-    """`protocol`: of what is received; 0 for nothing."""
+    """Open a packet socket on the port that receives `protocol`, or nothing if that is 0."""
     sock = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
     sock.setblocking(False)
     sock.setsockopt(_SOL_PACKET, _PACKET_VNET_HDR, 1)
@@ -241,7 +241,7 @@ def _open(port: str, protocol: int) -> socket.socket:
 
 
 def _listen(port: str, addresses: Iterable[bytes]) -> socket.socket:
-    """To what comes in there for these addresses."""
+    """Open a socket that captures the packets which enter through `port` for the given MAC addresses."""
     sock = _open(port, 0)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, BUFFER_BYTES)
     sock.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
@@ -251,9 +251,9 @@ def _listen(port: str, addresses: Iterable[bytes]) -> socket.socket:
 
 
 def _choose(sock: socket.socket, addresses: Iterable[bytes]) -> None:
-    """Have the kernel show what goes to these addresses, and nothing else: a program for it (socket(7)).
+    """Attach a BPF filter (socket(7)) that passes only non-ARP packets for the given MAC addresses.
 
-    It looks at their last four bytes, so there may be more. The bridge has that, too, and delivers it.
+    It compares the last four bytes only, so it may pass others too. The bridge delivers those itself.
     """
     load_half, load_word, equals, give = 0x28, 0x20, 0x15, 0x06
     program = [(load_half, 0, 0, 12), (equals, 0, 1, _ETH_P_ARP), (give, 0, 0, 0), (load_word, 0, 0, 2)]

@@ -1,17 +1,16 @@
-"""The `netns` world: real processes, each node in a network namespace of its own, no root needed.
+"""The `netns` world: real processes, with each node in its own network namespace. It does not need root.
 
 Rules
 -----
-1. The harness stays outside. It starts one helper (`netns.hub`) that makes the namespaces and everything in
-   them; clients reach the nodes through sockets made in the hub's namespace and passed out.
-2. The end of the harness, by whatever means, ends the helper and with it every process, interface, mount
-   and rule. The helper and the nodes are in sessions of their own: a Ctrl-C reaches the harness alone.
-3. A node is like a host: its own interfaces, host name, process ids and /proc, and it knows the others by
-   name. Files are this machine's.
-   Its processes run as root of the world's user namespace, or as another user in one below it; outside they
-   are all the user who runs the harness.
-4. An established TCP connection resumes after a cut when the kernel retransmits next, and the kernel waits
-   up to twice as long as the cut has lasted. Recovery bounds must allow for that, as on any network.
+1. The harness stays outside the namespaces. It starts one helper (`netns.hub`), which creates them and
+   everything in them. Clients reach the nodes through sockets that the hub creates and passes out.
+2. When the harness exits, however that happens, so does the helper, and with it every process, interface,
+   mount and rule. The helper and the nodes have their own sessions, so Ctrl-C reaches only the harness.
+3. A node resembles a host: it has its own interfaces, host name, process ids and /proc, and it can resolve
+   the other nodes' names. It shares this machine's files. Its processes run as root of the world's user
+   namespace, or as another user in a nested one. Outside, they all belong to the user who runs the harness.
+4. After a cut heals, an established TCP connection resumes at the kernel's next retransmission, which may
+   take up to twice as long as the cut lasted. Recovery bounds must allow for that, as on any network.
 """
 
 from __future__ import annotations
@@ -44,18 +43,18 @@ _Result = TypeVar("_Result")
 CAPABILITIES = ROT | shapes.KERNELS | SCARCITY | {"commands", "clients", "users", "kill", "pause", "cut"}
 
 NETWORK = "198.18.0."
-"""How every address begins. It is of the block that RFC 2544 sets apart for benchmarks: nobody's own network
-has it, and no router passes it on."""
+"""The prefix of all addresses. RFC 2544 reserves this block for benchmarks, so real networks do not use or
+route it."""
 
 NODES_MAX = 253
-"""As many as one /24 has addresses for, less the hub."""
+"""The host addresses of a /24, minus one for the hub."""
 
 _END_TIMEOUT_SECONDS = 30.0
 _LOG = "netns.log"
 
 
 class Netns:
-    """The world as `--world=netns` finds it. Implements `OnDemand`, `Shaping` and `Varied`."""
+    """The `netns` world. Implements `World`, `OnDemand`, `Shaping` and `Varied`."""
 
     name = "netns"
     capabilities = CAPABILITIES
@@ -65,7 +64,8 @@ class Netns:
         self.needed: frozenset[str] = frozenset()
 
     def missing(self) -> str | None:
-        """Why this machine cannot do it, and what to do; None if it can. Found by trying, in a subprocess."""
+        """Return why this machine cannot run the world, with the remedy, or None. Tries it in a
+        subprocess."""
         return _probe().missing
 
     def shaped_by(self) -> str:
@@ -92,9 +92,9 @@ class Netns:
         return asyncio.run(main)
 
     async def open(self, nodes: Sequence[str], directory: Path, seed: int = 0) -> NetnsCluster:
-        """Make a cluster of 1 to 253 nodes: 198.18.0.1 and up. Takes about 0.3 s for five.
+        """Create a cluster of 1 to 253 nodes, with addresses from 198.18.0.1. Five nodes take about 0.3 s.
 
-        It ends with the thread that opened it, if it has not been closed before.
+        If the cluster is not closed, it dies with the thread that opened it.
         """
         if not 1 <= len(nodes) <= NODES_MAX or len(set(nodes)) != len(nodes):
             raise SetupError(
@@ -110,21 +110,21 @@ class Netns:
 
 
 class _Probed(NamedTuple):
-    """What this machine lets the world do."""
+    """The result of testing which of the world's features this machine supports."""
 
     missing: str | None
-    """What keeps it from being made."""
+    """Why the world cannot be created, or None."""
     shaped_by: str = ""
     clocks_missing: str | None = None
-    """What keeps the nodes' clocks from being set off."""
+    """Why clock faults are unavailable, or None."""
     disks_missing: str | None = None
-    """What keeps their disks from being harmed, and their power from being cut."""
+    """Why disk and power faults are unavailable, or None."""
     resets_missing: str | None = None
-    """What keeps streams from being reset."""
+    """Why connection resets are unavailable, or None."""
 
 
 def _probed() -> _Probed:
-    """Raises SetupError if there can be no world."""
+    """Return this machine's supported features. Raises SetupError if it cannot run the world at all."""
     found = _probe()
     if found.missing is not None:
         raise SetupError(found.missing)
@@ -156,13 +156,13 @@ def _helper(argument: str) -> list[str]:
 
 
 def _helper_environment() -> dict[str, str]:
-    # The helper must find this very package, however the harness's own path came about.
+    # The helper must import this same copy of splitbrain, however the harness found it.
     path = filter(None, [str(ROOT), os.environ.get("PYTHONPATH")])
     return {**os.environ, "PYTHONPATH": os.pathsep.join(path)}
 
 
 class NetnsCluster(OnDisks):
-    """Implements `harness.worlds.Cluster`. Made by `Netns.open`; belongs to the event loop that ran then."""
+    """A `Cluster` of network namespaces. It is bound to the event loop on which `Netns.open` created it."""
 
     def __init__(self, nodes: Sequence[str], directory: Path, *, disks: bool) -> None:
         super().__init__(nodes, directory)
@@ -243,7 +243,7 @@ class NetnsCluster(OnDisks):
     def enter(self, node: str) -> str:
         assert self._helper is not None
         (hub,) = _children(self._helper.pid)
-        # Each node's init stands in the node's own folder.
+        # Each node's init has the node's home as its working directory.
         home = self.home(node)
         init = next(pid for pid in _children(hub) if os.readlink(f"/proc/{pid}/cwd") == home)
         return f"nsenter --target {init} --user --preserve-credentials --net --mount --pid --uts --ipc sh"
@@ -312,10 +312,10 @@ class NetnsCluster(OnDisks):
             self._hub = None
         if self._helper is not None:
             dial_guard.take_down(NETWORK)
-            # Its end means that the kernel has ended everything in the world's pid namespace.
+            # Once the helper has exited, the kernel has killed everything in the world's pid namespace.
             await _await_end(self._helper)
             self._helper = None
-        # The kernel may take a node's network down before the last segments of its streams are out of it.
+        # The kernel may remove a node's interface before its connections have sent their last segments.
         for stream in self._streams:
             stream.abort()
 
@@ -342,7 +342,7 @@ async def _await_end(process: subprocess.Popen[bytes]) -> None:
         async with asyncio.timeout(_END_TIMEOUT_SECONDS):
             await ended.wait()
     except BaseException:
-        process.kill()  # takes pid 1 with it, and that everything
+        process.kill()  # this kills pid 1, and so the whole world
         raise
     finally:
         loop.remove_reader(pidfd)

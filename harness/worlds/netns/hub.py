@@ -1,36 +1,36 @@
-"""The init of the `netns` world: makes its namespaces, wires them, and answers for the hub.
+"""The helper process of the `netns` world: creates the namespaces, connects them, and serves the hub's
+requests.
 
 Theory of operation
 -------------------
-The harness has threads, so it can neither unshare a user namespace nor go in and out of others. It starts
-this program instead, and talks to it and to the init of each node (`node.init`) over one SEQPACKET socket
-each. Three generations of processes come of it:
+The harness is multithreaded, so it can neither unshare a user namespace nor enter other namespaces. It starts
+this program instead, and talks to it and to each node's init (`node.init`) over one SEQPACKET socket each.
+The process tree is:
 
     harness ── outer ── pid 1, in the hub's network ─┬─ pid 1 of n1, in n1's network ── n1's agent
                                                      └─ pid 1 of n2, in n2's network ── n2's agent
 
-The outer process makes the user, network, mount, pid, uts and ipc namespaces and then only waits: that it
-has ended means that the kernel has ended everything below. The hub holds a bridge, with one port for each
-node and 198.18.0.254 on itself; sockets made here reach every node from outside the bridge's forwarding path,
-which is where cuts are. So no cut touches a client.
+The outer process creates the user, network, mount, pid, uts and ipc namespaces, and then only waits. Its exit
+proves that the kernel has killed everything below it. The hub has a bridge with one port per node, and the
+address 198.18.0.254 on the bridge itself. Cuts apply only to forwarded packets, so sockets that are created
+in the hub reach every node, and no cut affects a client.
 
-Nothing outlives the harness: a process that loses its parent dies by PR_SET_PDEATHSIG (the harness's thread
-for the outer one, the outer one for pid 1), pid 1 also ends at the end of the harness's socket, pid 1's death
-kills its pid namespace, and namespaces without processes take interfaces, mounts and rules with them. Nothing
-is bound to a name in the file system.
+Nothing outlives the harness. PR_SET_PDEATHSIG kills the outer process with the harness's thread, and pid 1
+with the outer process. Pid 1 also exits when the harness's socket closes. Its death kills its pid namespace,
+and empty namespaces vanish with their interfaces, mounts and rules. No namespace is bound to a file.
 
-Requests to the hub, JSON as in `node.init`; the first makes the world:
+Requests are JSON, as in `node.init`. The first one creates the world:
 
     {"op": "boot", "parent": pid, "nodes": [{"name": "n1", "directory": path, "address": a, "fd": fd}, ...],
-     "hosts": path of what takes the place of /etc/hosts}
-    {"op": "socket"}                          answer carries a TCP socket of the hub's network
-    {"op": "cut", "links": [[0, 1], ...]}     drop what node 0 sends node 1, and nothing else
-    {"op": "shape", "shapes": [[{...}, [[0, 1], ...]], ...]}     have it lost, doubled or delayed
+     "hosts": path of the file to mount over /etc/hosts}
+    {"op": "socket"}                          returns a TCP socket in the hub's network
+    {"op": "cut", "links": [[0, 1], ...]}     drop packets from node 0 to node 1, and heal other links
+    {"op": "shape", "shapes": [[{...}, [[0, 1], ...]], ...]}     shape these links, and unshape others
     {"op": "clients", "at": node or null, "argv": [...], "env": {...}}
-        + two file descriptors: start a process of clients, in the node's network or the hub's. The first is
-        its socket to the harness, as whose number it gets 3, the second takes what it says.
+        + two file descriptors: start a client host in the node's network, or in the hub's. The first
+        is its socket to the harness, which becomes descriptor 3. The second receives its output.
 
-What happens to links is the bridge's (`worlds.bridge`).
+`links.bridge` implements cuts and shapes.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ PREFIX_LENGTH = 24
 
 
 class NodeSpec(TypedDict):
-    """What the harness says of a node."""
+    """The description of one node in the boot request."""
 
     name: str
     directory: str
@@ -66,15 +66,16 @@ class NodeSpec(TypedDict):
     fd: int
     """This process's file descriptor of the node's control socket."""
     disk: bool
-    """Whether it has one that can be harmed, and power that can be cut."""
+    """Whether the node supports disk and power faults."""
 
 
 class Impossible(Exception):
-    """This machine does not allow the world, or lacks something for it. The message says what to do."""
+    """An error raised when this machine forbids or lacks something that the world needs. It names the
+    remedy."""
 
 
 def main() -> None:
-    """`python -m splitbrain.harness.worlds.netns.hub FD`, with the hub's control socket; or `probe`."""
+    """Run the hub. The argument is the descriptor of its control socket, or `probe` to test this machine."""
     if sys.argv[1:] == ["probe"]:
         _probe()
     control = socket.socket(fileno=int(sys.argv[1]))
@@ -89,8 +90,11 @@ def main() -> None:
 
 
 def _probe() -> NoReturn:
-    """Make a world of two nodes, cut it, end it. Prints why that is impossible, if it is. Or else what links
-    are shaped by; and what keeps clocks from being set off, and disks from being harmed, if anything does."""
+    """Test this machine by creating a two-node world and cutting a link, then exit.
+
+    On failure, prints the reason. On success, prints a JSON list: the shaping mechanism, and why clock
+    faults, disk faults and resets are unavailable (null if they work).
+    """
     pairs = [socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET) for _ in range(2)]
     nodes: list[NodeSpec] = [
         {
@@ -118,9 +122,9 @@ def _probe() -> NoReturn:
 
 
 def boot(parent: int, nodes: Sequence[NodeSpec], hosts: str | None = None) -> Hub:
-    """Make the world. Returns in pid 1 of it; the calling process waits for that outside, and never returns.
+    """Create the world, and return in its pid 1. The calling process waits outside and never returns.
 
-    Raises Impossible, in either.
+    Raises Impossible in either process.
     """
     linux.die_with_parent()
     if os.getppid() != parent:
@@ -131,10 +135,10 @@ def boot(parent: int, nodes: Sequence[NodeSpec], hosts: str | None = None) -> Hu
     )
     with _attempt("make network, mount, pid, uts and ipc namespaces"):
         linux.unshare(flags)
-    linux.die_with_parent()  # the id maps have cleared it
+    linux.die_with_parent()  # writing the id maps cleared the death signal
     child = os.fork()
     if child:
-        _close_all_but()  # the end of a control socket tells the harness that pid 1 is gone
+        _close_all_but()  # so that EOF on a control socket means that pid 1 is gone
         _, status = os.waitpid(child, 0)
         os._exit(os.waitstatus_to_exitcode(status) & 0xFF)
     linux.die_with_parent()
@@ -151,8 +155,9 @@ def boot(parent: int, nodes: Sequence[NodeSpec], hosts: str | None = None) -> Hu
 def _enter_user_namespace() -> None:
     """Become root of a new user namespace.
 
-    Root keeps all its ids, and so its access to other users' files; anyone else is mapped alone, and so is
-    a root without that right. It is a right in the parent namespace, so a child that stays there writes.
+    Root maps all ids, to keep its access to other users' files. Any other user, or a root without that
+    privilege, maps only its own id. The privilege is needed in the parent namespace, so a child process that
+    stays there writes the maps.
     """
     alone = IdMaps(f"0 {os.geteuid()} 1", f"0 {os.getegid()} 1", "deny")
     choices = [_all_ids(), alone] if os.geteuid() == 0 else [alone]
@@ -179,13 +184,13 @@ def _enter_user_namespace() -> None:
 
 
 class IdMaps(NamedTuple):
-    """What goes into the files of a process that map its ids, as user_namespaces(7) has it."""
+    """The contents of a process's uid_map, gid_map and setgroups files (user_namespaces(7))."""
 
     uid: str
     """Lines of first id inside, first id outside, count."""
     gid: str
     setgroups: str | None
-    """ "deny" where the map takes no right: nobody may leave a group that is denied something."""
+    """Set to "deny" for an unprivileged map, so that no process can drop a group that restricts it."""
 
 
 def _all_ids() -> IdMaps:
@@ -197,7 +202,7 @@ def _all_ids() -> IdMaps:
 
 
 def _write_id_maps(process: Path, choices: Sequence[IdMaps]) -> None:
-    """Write the first that the kernel permits."""
+    """Write the first of `choices` that the kernel permits."""
     for maps in choices:
         try:
             if maps.setgroups is not None:
@@ -211,7 +216,8 @@ def _write_id_maps(process: Path, choices: Sequence[IdMaps]) -> None:
 
 
 def _fork_node(node: NodeSpec) -> tuple[int, int]:
-    """Start the node's init; its pid, and a pipe that says null when it is ready, or errno and words."""
+    """Fork the node's init. Return its pid, and a pipe that yields null when it is ready, or [errno,
+    message]."""
     said, say = os.pipe()
     own = os.open("/proc/self/ns/pid", os.O_RDONLY)
     with _attempt("make a pid namespace for a node"):
@@ -228,7 +234,8 @@ def _fork_node(node: NodeSpec) -> tuple[int, int]:
         os.close(say)
         damage = None
         if node["disk"]:
-            from splitbrain.harness.worlds.node.power import Machine  # most runs need none of it
+            # imported late: most runs do not need it
+            from splitbrain.harness.worlds.node.power import Machine
 
             damage = Machine("data")
         init.serve(socket.socket(fileno=node["fd"]), damage=damage)
@@ -247,9 +254,9 @@ def _close_all_but(*keep: int) -> None:
 
 
 def _wire(pids: Sequence[int], addresses: Sequence[str]) -> None:
-    """Make the bridge, and a link from it to the network namespace of each process."""
-    # Imported here, after the nodes were forked: it takes 0.1 s and 20 MB, and they need none of it. The
-    # package itself, with its databases and its DHCP, is not run: it would take as long again.
+    """Create the bridge, and a veth pair from it to the network namespace of each process."""
+    # pyroute2 takes 0.1 s and 20 MB, so it is imported only after the nodes were forked. Its `__init__` is
+    # skipped, because loading its databases and DHCP client would double that time.
     spec = importlib.util.find_spec("pyroute2")
     assert spec is not None
     sys.modules["pyroute2"] = importlib.util.module_from_spec(spec)
@@ -280,7 +287,7 @@ def _wire(pids: Sequence[int], addresses: Sequence[str]) -> None:
 
 @contextmanager
 def _in_network(path: str) -> Iterator[None]:
-    """Be in another network namespace for a moment."""
+    """Enter the network namespace at `path` for the duration of the block."""
     here, there = (os.open(name, os.O_RDONLY) for name in ("/proc/self/ns/net", path))
     try:
         linux.setns(there, linux.CLONE_NEWNET)
@@ -292,7 +299,7 @@ def _in_network(path: str) -> Iterator[None]:
 
 
 def _open_bridge(nodes: int) -> Bridge:
-    # Imported here for the same reason.
+    # Imported after the nodes were forked, which do not need it.
     from splitbrain.harness.worlds.links.bridge import Bridge, Port
     from splitbrain.harness.worlds.links.nft import NftablesError
 
@@ -310,7 +317,7 @@ def _open_bridge(nodes: int) -> Bridge:
 
 
 class Hub:
-    """The network between the nodes, from its middle. Lives in pid 1 of the world."""
+    """The bridge that connects the nodes, and the server of the hub's requests. Runs in the world's pid 1."""
 
     def __init__(self, nodes: Sequence[NodeSpec]) -> None:
         started = [_fork_node(node) for node in nodes]
@@ -326,7 +333,8 @@ class Hub:
     def start_clients(
         self, at: int | None, argv: Sequence[str], env: Mapping[str, str], fds: Sequence[int]
     ) -> None:
-        """Start a process that is on no node, so that no kill and no pause reaches it."""
+        """Start a client host outside every node's pid namespace, so that kills and pauses do not affect
+        it."""
         sock, log = fds
         actions = [
             (os.POSIX_SPAWN_DUP2, log, 1),
@@ -342,7 +350,7 @@ class Hub:
             )
 
     def serve(self, control: socket.socket) -> NoReturn:
-        """Answer requests until the harness is gone; then end, and the world with it."""
+        """Handle requests until the harness disconnects, then exit, which destroys the world."""
         from splitbrain.harness.worlds.links.nft import NftablesError
 
         while True:
@@ -376,7 +384,7 @@ class Hub:
 
 @contextmanager
 def _exit_statuses() -> Iterator[None]:
-    """For a moment the kernel does not reap: whoever runs a program gets its exit status."""
+    """Suspend automatic reaping for the duration of the block, so that `subprocess` can get exit statuses."""
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     try:
         yield
@@ -384,22 +392,22 @@ def _exit_statuses() -> Iterator[None]:
         signal.signal(signal.SIGCHLD, signal.SIG_IGN)
         with suppress(ChildProcessError):
             while os.waitpid(-1, os.WNOHANG)[0]:
-                pass  # who has ended meanwhile
+                pass  # reap children that exited during the block
 
 
 def _port(node: int) -> str:
-    """The name of the bridge's port to the node."""
+    """Return the name of the node's bridge port."""
     return f"v{node}"
 
 
 def _address(node: int) -> str:
-    """Of the node's interface."""
+    """Return the MAC address of the node's interface."""
     return f"02:00:00:00:{node + 1 >> 8:02x}:{node + 1 & 0xFF:02x}"
 
 
 @contextmanager
 def _attempt(action: str) -> Iterator[None]:
-    """Turn the kernel's refusal of a step of the boot into what the user can do about it."""
+    """Convert an OSError in a boot step into Impossible, with a remedy. `action` describes the step."""
     try:
         yield
     except OSError as error:

@@ -1,9 +1,9 @@
-"""Clients that come to a node whose processes can open nothing more: where they have to wait, it shows.
+"""Finds the listening ports on a node that do not accept connections, for example for lack of descriptors.
 
     python accept_probe.py
 
-Calls wherever a process on the node listens, and says at which ports callers were not let in. This text alone
-runs on any node that has a Python.
+It connects to every port on which a process of the node listens, and prints the ports whose accept queue does
+not drain. The file is self-contained, so its source runs on any node that has Python.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import time
 from contextlib import suppress
 
 CALLERS = 5
-"""At each place: a connection that was given up leaves room for another."""
+"""Connections per port. One is not enough, because a closed connection frees a descriptor for another."""
 PATIENCE_SECONDS = 1.0
 
 _LISTENS = "0A"
@@ -23,10 +23,10 @@ _ANYWHERE = {"0" * 8, "0" * 32}
 
 
 def waiting() -> dict[tuple[str, int], int]:
-    """By address, how many callers wait where a process on the node listens (proc(5), /proc/net/tcp)."""
+    """Return the accept queue length of each listening address on the node (proc(5), /proc/net/tcp)."""
     opened = set()
     for process in filter(str.isdigit, os.listdir("/proc")):
-        with suppress(OSError):  # it has ended
+        with suppress(OSError):  # the process has exited
             for descriptor in os.listdir(f"/proc/{process}/fd"):
                 with suppress(OSError):
                     opened.add(os.readlink(f"/proc/{process}/fd/{descriptor}"))
@@ -37,7 +37,7 @@ def waiting() -> dict[tuple[str, int], int]:
                 address, port = local.split(":")
                 if state != _LISTENS or f"socket:[{inode}]" not in opened:
                     continue
-                if address in _ANYWHERE:  # perhaps of both protocols
+                if address in _ANYWHERE:  # an IPv6 wildcard may accept IPv4 too
                     place = "127.0.0.1", int(port, 16)
                 elif len(address) == 8:
                     place = socket.inet_ntoa(int(address, 16).to_bytes(4, sys.byteorder)), int(port, 16)

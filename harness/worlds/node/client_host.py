@@ -1,24 +1,24 @@
-"""The process inside a cluster's network in which clients live that open sockets of their own.
+"""The process inside a cluster's network that hosts clients which open their own sockets.
 
     python -m splitbrain.harness.worlds.node.client_host FD
 
-It serves the other end (`harness.worlds.real.client_proxy`) over the stream socket FD, until that is closed.
-A client with coroutines lives on this process's event loop. One without lives on a thread of its own, from
-its making to its close, as some libraries want it, and does one thing at a time.
+It serves `harness.worlds.real.client_proxy` over the stream socket FD until that socket closes. An async
+client runs on this process's event loop. A blocking client gets one thread for its whole life, as some
+libraries require, and runs one call at a time.
 
-Every message is a length of four bytes and a pickle. Both ends are the harness's own: nothing of the system
-under test is ever unpickled.
+Every message is a four-byte length followed by a pickle. Both ends belong to the harness: no data from the
+system under test is ever unpickled. The requests are:
 
-    [sys.path]                                    first of all; [] if this process knows better
+    [sys.path]                                    the first message; [] keeps this process's own path
     ("make", call, client, pickled (factory, arguments))
     ("call", call, client, method, arguments, keywords)
-    ("cancel", call)                              nobody waits for it any more
+    ("cancel", call)                              the caller has stopped waiting
     ("close", call, client)
 
-An answer has the number of its call, in eight bytes, before the pickle: one that cannot be understood belongs
-to a call all the same.
+A response has the eight-byte call number before the pickle, so that it can be matched to its call even if
+unpickling fails:
 
-    ("ok", value) or ("refused" | "disconnected" | "indeterminate" | "failed", words)
+    ("ok", value) or ("refused" | "disconnected" | "indeterminate" | "failed", message)
 """
 
 from __future__ import annotations
@@ -42,15 +42,15 @@ LENGTH_BYTES = 4
 CALL_BYTES = 8
 
 _COMPUTED_AT_ONCE = 2
-"""Clients whose making needs the processor, and not an answer. All at once would all be too late."""
+"""How many CPU-bound client constructors may run at once. If all ran together, all would time out."""
 _IDLE_SECONDS = 0.02
-"""A thread that did not run for so long waits for somebody."""
+"""A thread that has used no CPU time for this long is considered to be blocked on I/O."""
 
 
 def main() -> None:
-    """Serve until the harness is gone."""
+    """Serve requests until the harness closes the socket."""
     asyncio.run(_serve(int(sys.argv[1])))
-    os._exit(0)  # threads may hang in a library for ever
+    os._exit(0)  # threads may be blocked in a library forever
 
 
 async def _serve(fd: int) -> None:
@@ -81,7 +81,7 @@ class _Clients:
         self._watched: set[asyncio.Task[None]] = set()
 
     def take(self, message: tuple[Any, ...]) -> None:
-        """Begin what the harness asks for."""
+        """Start handling one request from the harness."""
         match message:
             case ("make", call, client, order):
                 self._begin(call, self._make(client, order))
@@ -110,7 +110,7 @@ class _Clients:
         self._writer.write(length.to_bytes(LENGTH_BYTES) + call.to_bytes(CALL_BYTES) + answer)
 
     async def _make(self, number: int, order: bytes) -> list[str]:
-        """Make a client; returns the names of its public methods."""
+        """Create a client, and return the names of its public methods."""
         factory, arguments = pickle.loads(order)
         if _has_coroutines(factory):
             client = factory(*arguments)
@@ -125,7 +125,7 @@ class _Clients:
             watch.add_done_callback(self._watched.discard)
             try:
                 client = await asyncio.shield(made)
-            except BaseException:  # it was given up, or there is none
+            except BaseException:  # the call was cancelled, or the factory raised
                 made.add_done_callback(partial(_discard, thread))
                 raise
             self._threads[number] = thread
@@ -134,7 +134,7 @@ class _Clients:
         return [name for name in dir(kind) if name[0] != "_" and callable(getattr(kind, name))]
 
     async def _free_place(self, thread: _Thread, made: asyncio.Future[Any]) -> None:
-        """Once the client is made, or its making waits for somebody."""
+        """Release a construction slot once the client is created or its constructor blocks on I/O."""
         ran, before = thread.ran_seconds(), -1.0
         while not made.done() and ran > before:
             await asyncio.wait([made], timeout=_IDLE_SECONDS)
@@ -151,7 +151,7 @@ class _Clients:
         return await result if inspect.isawaitable(result) else result
 
     async def _close(self, number: int) -> None:
-        """Close it where it lives. One that hangs in a call is closed when that is over: nobody waits."""
+        """Close a client on its own thread or loop. If a call is blocking it, queue the close and return."""
         client, thread = self._clients.pop(number, None), self._threads.pop(number, None)
         close = getattr(client, "close", None)
         try:
@@ -162,35 +162,35 @@ class _Clients:
                 if inspect.isawaitable(ending):
                     await ending
         except OSError:
-            pass  # it was broken already
+            pass  # its connection was already broken
         finally:
             if thread is not None:
                 thread.end()
 
 
 def _discard(thread: _Thread, made: asyncio.Future[Any]) -> None:
-    """Close a client that nobody waited for, if there is one."""
+    """Close a client whose creation was cancelled, if it was created after all, and stop its thread."""
     if not made.cancelled() and made.exception() is None:
         _end(thread, made.result())
     thread.end()
 
 
 def _end(thread: _Thread, client: Any) -> None:
-    """Have the client closed on its thread, whenever that has time. What comes of it matters to nobody."""
+    """Queue the client's `close` on its thread, and ignore the result."""
     close = getattr(client, "close", None)
     if close is not None and not inspect.iscoroutinefunction(close):
         thread.begin(close).add_done_callback(lambda ended: ended.cancelled() or ended.exception())
 
 
 def _has_coroutines(factory: Callable[..., Any]) -> bool:
-    """Whether what the factory makes belongs on the event loop."""
+    """Return whether the factory creates an async client, which belongs on the event loop."""
     if not inspect.isclass(factory):
         return inspect.iscoroutinefunction(factory)
     return any(inspect.iscoroutinefunction(method) for _, method in inspect.getmembers(factory))
 
 
 class _Thread:
-    """A thread that does one thing after the other. It keeps nobody from ending."""
+    """A daemon thread that runs submitted functions one at a time."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
@@ -205,19 +205,19 @@ class _Thread:
         return self._waiting > 0
 
     def ran_seconds(self) -> float:
-        """How long the processor has worked for it; it must not have ended."""
+        """Return the CPU time that the thread has used. The thread must still be alive."""
         assert self._thread.ident is not None
         return time.clock_gettime(time.pthread_getcpuclockid(self._thread.ident))
 
     def begin(self, function: Callable[[], Any]) -> asyncio.Future[Any]:
-        """Do it when everything before is done."""
+        """Queue `function`, and return a future for its result."""
         done: asyncio.Future[Any] = self._loop.create_future()
         self._waiting += 1
         self._work.put((function, done))
         return done
 
     def end(self) -> None:
-        """Once everything is done."""
+        """Stop the thread after the queued functions have run."""
         self._work.put(None)
 
     def _live(self) -> None:
@@ -234,8 +234,8 @@ class _Thread:
     def _tell(self, done: asyncio.Future[Any], result: Any, error: BaseException | None) -> None:
         self._waiting -= 1
         if done.done():
-            return  # it was given up
-        if isinstance(error, StopIteration):  # which no future takes
+            return  # the call was cancelled
+        if isinstance(error, StopIteration):  # a future rejects StopIteration
             error = RuntimeError(f"StopIteration: {error}")
         if error is None:
             done.set_result(result)

@@ -1,15 +1,15 @@
-"""Carries the messages of the `netns` world's control sockets over a container's standard streams.
+"""Multiplexes a node's control socket over a byte stream, such as a container's standard streams.
 
-The harness's end (`real.control`) and the init's (`node.init`) each have a SEQPACKET socket, as if these
-were the two ends of one. Between them is a stream of frames: a channel's number and a length, of four bytes
-each, and so many bytes.
+The harness (`real.control`) and the init (`node.init`) each get a SEQPACKET socket, as if they shared a
+socket pair. Between them runs a stream of frames. A frame is a four-byte channel number, a four-byte length,
+and the payload.
 
     channel 0, to the container     JSON [[channels], message]: a request, and a channel for each output
-    channel 0, to the harness       an answer or a notice
-    channel n, to the harness       what was written to this output; of length 0, that it is closed
+    channel 0, to the harness       a response or a notice
+    channel n, to the harness       data written to that output; length 0 means that it was closed
 
-File descriptors cannot go along, so the container's end passes pipes on. What came out of them before a
-message was sent comes before the message: a log is complete when the process's end is told.
+File descriptors cannot cross the stream, so the container's end substitutes pipes. Data that was written to
+them before a message was sent arrives before that message, so a log is complete when the exit is reported.
 """
 
 from __future__ import annotations
@@ -41,38 +41,41 @@ def read_frame(read: Callable[[int], bytes]) -> tuple[int, bytes]:
 
 
 class Stream(Protocol):
-    """What leads to the container's standard streams, or to what is like them."""
+    """A blocking byte stream to the remote end, such as a container's stdin and stdout."""
 
     def read(self, count: int) -> bytes:
-        """So many bytes. EOFError if it has ended."""
+        """Read exactly `count` bytes. Raises EOFError at the end of the stream."""
         ...
 
     def write(self, data: bytes) -> None: ...
 
     def close(self) -> None:
-        """The other end sees the end of its input. Idempotent, and ends a `read` on another thread."""
+        """Send EOF to the remote end, and unblock a `read` on another thread. Idempotent."""
         ...
 
     def end(self) -> None:
-        """Close it, and wait until the other end has, too."""
+        """Close the stream, and wait until the remote end has closed it too."""
         ...
 
 
 class HarnessEnd:
-    """Two threads between a stream and `socket`, which is for `real.control`. Both end with either."""
+    """A relay between a `Stream` and `socket`, which `real.control` uses.
+
+    Its two threads exit when either side closes.
+    """
 
     def __init__(self, stream: Stream) -> None:
         self.socket, self._inner = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._stream = stream
         self._outputs: dict[int, int] = {}
-        """Channel, and the file descriptor where it goes."""
+        """The file descriptor to which each channel's data is written."""
         self._requests = threading.Thread(target=self._carry_requests, daemon=True)
         self._requests.start()
         self._answers = threading.Thread(target=self._carry_answers, daemon=True)
         self._answers.start()
 
     def wait(self) -> None:
-        """Until the stream has ended on both sides."""
+        """Block until both sides have closed the stream."""
         self._answers.join()
 
     def _carry_requests(self) -> None:
@@ -83,7 +86,7 @@ class HarnessEnd:
                     self._inner, MESSAGE_BYTES_MAX, 2, socket.MSG_CMSG_CLOEXEC
                 )
             except ConnectionResetError:
-                break  # closed with an answer that nobody had read yet
+                break  # the socket was closed with an unread response
             if not message:
                 break
             channels = list(range(number + 1, number + 1 + len(fds)))
@@ -108,7 +111,7 @@ class HarnessEnd:
         except (EOFError, OSError):
             pass
         finally:
-            # The other thread waits for a request, or writes to a stream that has ended.
+            # The other thread is waiting for a request, or writing to the closed stream.
             self._stream.end()
             self._inner.shutdown(socket.SHUT_RDWR)
             self._requests.join()
@@ -121,16 +124,16 @@ class HarnessEnd:
             while data:
                 data = data[os.write(self._outputs[channel], data) :]
         except BrokenPipeError:
-            pass  # whoever wanted to know was cancelled
+            pass  # the reader was cancelled
 
 
 # --- The container's end ---------------------------------------------------------------------------------
 
 
 def serve(greeting: object, serve_control: Callable[[socket.socket], None]) -> None:
-    """Greet the harness, and have its requests served on this thread, as by `node.init.serve`."""
+    """Send `greeting` to the harness, then call `serve_control` with a socket that carries its requests."""
     control, inner = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    # Nothing else may write where the harness reads.
+    # Redirect stdout, so that stray output cannot corrupt the frames.
     outlet = os.dup(1)
     os.dup2(2, 1)
     end = _ContainerEnd(inner, outlet)
@@ -144,7 +147,7 @@ class _ContainerEnd:
         self._inner = inner
         self._outlet = outlet
         self._outputs: dict[int, int] = {}
-        """File descriptor of a pipe's reading end, and its channel."""
+        """The channel of each output pipe, by the pipe's read descriptor."""
         self._poll = select.poll()
         self._received = b""
 
@@ -154,7 +157,7 @@ class _ContainerEnd:
             data = data[os.write(self._outlet, data) :]
 
     def carry(self) -> None:
-        """Until the harness is gone, or cannot be told anything; then `control` ends."""
+        """Relay frames until the connection to the harness ends, then shut down the control socket."""
         self._poll.register(0, select.POLLIN)
         self._poll.register(self._inner, select.POLLIN)
         try:
@@ -166,7 +169,7 @@ class _ContainerEnd:
         while True:
             ready = {fd for fd, _ in self._poll.poll()}
             if self._inner.fileno() in ready:
-                # What the message is about came out before it was sent: one chunk is all that a pipe holds.
+                # Forward earlier output before the message. One chunk is the capacity of a pipe.
                 message = self._inner.recv(MESSAGE_BYTES_MAX)
                 for fd in list(self._outputs):
                     self._copy(fd)
@@ -193,7 +196,7 @@ class _ContainerEnd:
             del self._outputs[fd]
 
     def _take_request(self) -> bool:
-        """One that has arrived as a whole; whether there was one."""
+        """Forward one fully received request to the init. Return whether there was one."""
         if len(self._received) < _HEADER.size:
             return False
         end = _HEADER.size + _HEADER.unpack_from(self._received)[1]

@@ -1,38 +1,37 @@
-"""The init of one node: pid 1 of a pid namespace, in a network, mount, uts and ipc namespace of its own.
+"""The init of one node: pid 1 of a pid namespace, with its own network, mount, uts and ipc namespaces.
 
 Rules
 -----
-1. Everything on the node descends from this process and cannot leave its pid namespace: double-forking,
-   setsid and ignoring signals do not help. It reaps every orphan.
-2. Signals for all go by kill(-1), which the kernel delivers to every process of the namespace at once; no
-   fork in flight escapes it.
-3. An answer says what is so, not what was asked: `kill` answers when the last process has been reaped,
-   `pause` when no thread is left that could run a step of its program.
-4. Requests are answered in order, each before the next is read. The end of a process that was spawned is
-   told in between, once: after the answers that came before it, and before the answer of what caused it.
+1. Every process on the node descends from the init and cannot leave its pid namespace, whether it
+   double-forks, calls setsid or ignores signals. The init reaps every orphan.
+2. Signals for all processes are sent with kill(-1), which the kernel delivers to the whole namespace at once.
+   No concurrent fork escapes it.
+3. A response is sent only when the request has taken effect: for `kill` when the last process has been
+   reaped, and for `pause` when no thread can execute another instruction of its program.
+4. Requests are handled one at a time, in order. The exit of a spawned process is reported once, between
+   responses: after those that preceded it, and before the response to the request that caused it.
 
-The messages are JSON, one a SEQPACKET datagram:
+Each message is one JSON object in one SEQPACKET datagram:
 
     {"op": "spawn", "id": 7, "argv": [...], "env": {...}, "user": name or null,
-     "alone": whether to kill all others first}
-        + two file descriptors, its stdout and stderr
+     "alone": whether to kill all other processes first}
+                                      + two file descriptors, its stdout and stderr
     {"op": "terminate", "id": 7}      SIGTERM to that process
     {"op": "kill", "id": 7}           SIGKILL to that process and its process group
     {"op": "kill"}                    SIGKILL to all
     {"op": "pause"} {"op": "resume"}  SIGSTOP and SIGCONT to all
-    {"op": "starve", "scarcity": {...}}    all have that little from now on (`scarcity`)
-    {"op": "clock", "skew": {...}}    have the wall clock be so wrong (fields of `worlds.Skew`)
-    {"op": "time", "id": 7}           answer carries the time by that process's wall clock, and by the node's
-                                      own, in nanoseconds
+    {"op": "starve", "scarcity": {...}}    apply resource limits (fields of `worlds.Scarcity`)
+    {"op": "clock", "skew": {...}}    skew the wall clock (fields of `worlds.Skew`)
+    {"op": "time", "id": 7}           returns that process's wall clock and the host's, in nanoseconds
     {"op": "reset", "peers": [address, ...], "spared": [port, ...]}
-                                      answer carries the streams that were ended (`worlds.reset`)
-    {"op": "is paused", "id": 7}      answer carries whether that process stands still, if that is known
-    {"op": "probe port"}              answer carries the UDP port of `worlds.link_probe`
+                                      returns the connections that were reset (`links.reset`)
+    {"op": "is paused", "id": 7}      returns whether that process is stopped, if known
+    {"op": "probe port"}              returns the UDP port of `node.link_probe`
     {"op": "send probes", "token": ..., "sender": name, "to": [[address, port], ...], "count": 1}
-    {"op": "receive probes", "token": ...}    answer carries the number of probes from each sender
-    answers  {"ok": true}, with what was asked for as "told", or {"error": "in words"}
-    notices  {"ended": 7, "status": wait status, "asked": whether a request caused it,
-              "left": names of the processes that it left running}
+    {"op": "receive probes", "token": ...}    returns the number of probes from each sender
+    responses  {"ok": true}, with any result under "told", or {"error": message}
+    notices    {"ended": 7, "status": wait status, "asked": whether a request caused the exit,
+                "left": names of the processes that it left running}
 """
 
 from __future__ import annotations
@@ -62,7 +61,7 @@ if TYPE_CHECKING:
 MESSAGE_BYTES_MAX = 1 << 20
 
 STOP_TIMEOUT_SECONDS = 5.0
-"""How long all threads of a node may take to be seen stopped, or running again; they take milliseconds."""
+"""How long to wait for all threads of a node to stop or continue. It normally takes milliseconds."""
 
 _Told = TypeVar("_Told")
 
@@ -70,34 +69,34 @@ IGNORED_BY_PYTHON = (signal.SIGPIPE, signal.SIGXFSZ)
 
 
 Spawn = Callable[[list[str], dict[str, str], list[int]], int]
-"""Starts a program with arguments, environment, stdout and stderr; returns its pid."""
+"""A function that starts a program, given argv, environment and [stdout, stderr], and returns its pid."""
 
 SpawnAs = Callable[[str, list[str], dict[str, str], list[int]], int]
-"""The same as that user."""
+"""A `Spawn` that takes the name of the user to run as, as its first argument."""
 
 
 class Damage(Protocol):
-    """What a world can do to a node besides, and undo."""
+    """A handler for the additional fault requests of a particular world."""
 
     has_disk: bool
-    """Whether this process answers for the node's files: it must not wait for a program to be loaded then."""
+    """Whether the init serves the node's FUSE file system. If so, it must not block while a program loads."""
 
     @property
     def has_no_power(self) -> bool:
-        """Whether a trap has cut it: who ends then was asked to. So it is until what that took is lost."""
+        """Whether a crash point has cut the power. Exits count as expected until the "lose" request."""
         ...
 
     def inflict(self, request: dict[str, Any]) -> object:
-        """Do what the request says; returns what is to be told. Raises Refused, OSError."""
+        """Handle a fault request and return its result. Raises Refused or OSError."""
         ...
 
     def heal(self) -> None:
-        """Undo all of it: the node is about to end."""
+        """Undo all faults. Called just before the init exits."""
         ...
 
 
 class Refused(Exception):
-    """The request cannot be fulfilled; the message goes back as the answer."""
+    """An error for a request that cannot be fulfilled. Its message is sent as the response."""
 
 
 def enter(name: str, directory: str) -> None:
@@ -109,7 +108,7 @@ def enter(name: str, directory: str) -> None:
 
 
 def serve(control: socket.socket, spawn_as: SpawnAs | None = None, damage: Damage | None = None) -> NoReturn:
-    """Answer requests until the harness is gone; then end, and the node with it."""
+    """Handle requests until the harness disconnects, then exit, which kills the whole node."""
     node = _Node(control, spawn_as or _spawn_as, damage)
     wake_read, wake_write = os.pipe()
     os.set_blocking(wake_read, False)
@@ -145,14 +144,14 @@ class _Node:
         self._control = control
         self._spawn_as = spawn_as
         self._damage = damage
-        self._ids: dict[int, int] = {}  # pid -> id of what was spawned and has not ended
-        self._asked: set[int] = set()  # pids whose end was asked for
-        self._clock: Clock | None = None  # once it has been off
+        self._ids: dict[int, int] = {}  # pid -> request id, for spawned processes that are alive
+        self._asked: set[int] = set()  # pids whose exit was requested
+        self._clock: Clock | None = None  # created by the first clock request
         self._shortage = resources.Shortage(self._signal_all)
 
     @property
     def turn_ms(self) -> int | None:
-        """After how long `turn` has something to do; None if nothing will be."""
+        """The milliseconds until `turn` is next due, or None if it has no periodic work."""
         clock = None if self._clock is None else self._clock.turn_ms
         return min((one for one in (clock, self._shortage.turn_ms) if one is not None), default=None)
 
@@ -173,8 +172,8 @@ class _Node:
         os._exit(0)
 
     def handle(self, request: dict[str, Any], fds: list[int]) -> object:
-        """What is to be told besides that it is done."""
-        # What has ended before the request was not caused by it.
+        """Execute a request, and return its result, if it has one."""
+        # Reap first, so that earlier exits are not attributed to this request.
         self.reap()
         match request["op"]:
             case "spawn":
@@ -204,8 +203,8 @@ class _Node:
             case "pause":
                 self._shortage.paused = True
                 self._signal_all(signal.SIGSTOP)
-                # D: deep in the kernel (a slow disk, the wait of vfork for its child, which may be the one
-                # that is stopped). With the signal pending, it stops before it is back in its program.
+                # State D is an uninterruptible wait (a slow disk, or vfork waiting for a stopped child). With
+                # the signal pending, such a thread stops before it returns to user space.
                 _await_threads("stopped", lambda state: state in "TtZXD")
             case "resume":
                 self._signal_all(signal.SIGCONT)
@@ -231,7 +230,7 @@ class _Node:
                 return self._probe.receive(request["token"])
             case _ if self._damage is not None:
                 told = self._damage.inflict(request)
-                self.reap()  # rule 3: a trap may have sprung before it was cleared
+                self.reap()  # rule 3: a crash point may have triggered before it was cleared
                 return told
             case op:
                 raise Refused(f"unknown request {op!r}")
@@ -242,14 +241,14 @@ class _Node:
         return LinkProbe()
 
     def _is_paused(self, pid: int | None) -> bool | None:
-        # A processor limit stops and continues the process by itself, and so does the tracer of its clock.
+        # CPU throttling and the clock's tracer also stop and continue the process.
         if self.turn_ms is not None or (self._clock is not None and self._clock.is_off):
             return None
         states = {state for process, _, state in _threads() if process == str(pid)} - {*"tZXD"}
         return states == {"T"} if states else None
 
     def _on_clock(self, do: Callable[[Clock], _Told]) -> _Told:
-        from splitbrain.harness.worlds.clocks import node, vdso  # few nodes need it, and every one would pay
+        from splitbrain.harness.worlds.clocks import node, vdso  # imported late: few nodes need it
 
         if self._clock is None:
             self._clock = node.Clock()
@@ -259,7 +258,7 @@ class _Node:
             raise Refused(str(error)) from error
 
     def reap(self) -> None:
-        """Collect all that have ended; and if that was by a trap, do the rest of the power cut."""
+        """Reap all exited children. If a crash point killed them, finish the power cut."""
         while self._wait(os.WNOHANG):
             pass
         if self._damage is not None and self._damage.has_no_power:
@@ -292,7 +291,7 @@ class _Node:
         return next((pid for pid, known in self._ids.items() if known == process_id), None)
 
     def _left(self) -> list[str]:
-        """The names of processes that nobody spawned by a request: what somebody put into the background."""
+        """Return the names of background processes: those that were not spawned by a request."""
         spawned = {str(pid) for pid in self._ids}
         names: dict[str, str] = {}
         for pid, thread, state in _threads():
@@ -306,19 +305,19 @@ class _Node:
         try:
             os.kill(-1, signum)
         except ProcessLookupError:
-            pass  # nobody there: true of all of them
+            pass  # no process to signal
 
     def _kill_all(self) -> None:
         self._asked.update(self._ids)
         self._signal_all(signal.SIGKILL)
-        # The orphans of the dead become children of this process: no child left means nobody left.
+        # Orphans are reparented to the init, so when it has no children, the node has no processes.
         while self._wait(0):
             pass
-        self._shortage = resources.Shortage(self._signal_all)  # it was theirs, and so was a pause
+        self._shortage = resources.Shortage(self._signal_all)  # limits and a pause end with the processes
 
 
 def _spawn(argv: list[str], env: dict[str, str], fds: list[int]) -> int:
-    """Start a program; returns its pid. Raises OSError if there is none."""
+    """Start a program with posix_spawn and return its pid. Raises OSError if it cannot be executed."""
     stdout, stderr = fds
     try:
         return os.posix_spawnp(
@@ -338,8 +337,8 @@ def _spawn(argv: list[str], env: dict[str, str], fds: list[int]) -> int:
 
 
 def spawn_forked(argv: list[str], env: dict[str, str], fds: list[int], **child: Any) -> int:
-    """The same, with what `subprocess.Popen` can do to the child before it is the program."""
-    import subprocess  # few nodes need it, and every one would pay for it
+    """Start a program with fork and exec, and return its pid. `child` is passed to `subprocess.Popen`."""
+    import subprocess  # imported late: few nodes need it
 
     stdout, stderr = fds
     process = subprocess.Popen(
@@ -351,17 +350,19 @@ def spawn_forked(argv: list[str], env: dict[str, str], fds: list[int], **child: 
         start_new_session=True,
         **{"preexec_fn": _nothing, **child},
     )
-    process.returncode = 0  # its end is seen by `_wait`, like everybody's
+    process.returncode = 0  # `_wait` reaps it, so Popen must not
     return process.pid
 
 
 def _nothing() -> None:
-    """Has the child forked, so that this process does not stand still until the program is loaded."""
+    """Do nothing. Any `preexec_fn` makes Popen use fork, whereas vfork would block the init until exec."""
 
 
 def _spawn_as(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -> int:
-    """The same, run by another user: one of a user namespace of its own, whom the kernel takes for the user
-    that this process is. So it owns the same files, whoever runs the harness, and is not root."""
+    """Start a program as `user`, in a new user namespace that maps `user` to the init's own uid.
+
+    The program is not root, but owns the same files as the init. This needs no privileges.
+    """
     import pwd
 
     try:
@@ -383,18 +384,18 @@ def _spawn_as(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -
 
 
 def spawn_by_root(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -> int:
-    """The same where root is root, and can become anybody whom the node knows. The node's files go along."""
+    """Start a program as `user`, after giving the node's files to that user. Requires real root."""
     import pwd
 
     try:
         ids = pwd.getpwnam(user)
     except KeyError:
         raise Refused(f"there is no user {user!r} on the node") from None
-    child = os.fork()  # this process may have to answer for the files meanwhile
+    child = os.fork()  # the init may have to serve the FUSE file system meanwhile
     if child == 0:
         for folder, folders, files in os.walk("."):
             for name in (".", *folders, *files):
-                with suppress(FileNotFoundError):  # the system may run, and its files come and go
+                with suppress(FileNotFoundError):  # a running system creates and deletes files
                     os.lchown(os.path.join(folder, name), ids.pw_uid, ids.pw_gid)
         os._exit(0)
     os.waitpid(child, 0)
@@ -405,7 +406,7 @@ def spawn_by_root(user: str, argv: list[str], env: dict[str, str], fds: list[int
 
 
 def _home(ids: struct_passwd) -> dict[str, str]:
-    """What a program finds in its environment of the user who runs it."""
+    """Return the environment variables that describe a user: HOME, USER and LOGNAME."""
     return {"HOME": ids.pw_dir, "USER": ids.pw_name, "LOGNAME": ids.pw_name}
 
 
@@ -419,7 +420,7 @@ def _await_threads(what: str, done: Callable[[str], bool]) -> None:
 
 
 def _threads() -> Iterator[tuple[str, str, str]]:
-    """Process, name and state (proc(5)) of every thread on the node but this one."""
+    """Yield the pid, name and state (proc(5)) of every thread on the node, except the init's."""
     for process in Path("/proc").iterdir():
         if process.name.isdigit() and process.name != "1":
             try:
@@ -428,4 +429,4 @@ def _threads() -> Iterator[tuple[str, str, str]]:
                     head, _, tail = (task / "stat").read_text().rpartition(")")
                     yield process.name, f"{task.name} {head.partition('(')[2]}", tail.split()[0]
             except (FileNotFoundError, ProcessLookupError):
-                pass  # it has ended meanwhile
+                pass  # the process has exited meanwhile

@@ -1,20 +1,20 @@
-"""The rest of a node's machine, in the hands of its init: its power, and its disk.
+"""The init's handler for power and disk faults.
 
-On top of what `node.init` knows there are, in this order when the power is cut:
+It adds requests to those of `node.init`. A power cut consists of these, in this order:
 
-    {"op": "unplug"}    nobody hears from the node any more
-    {"op": "pause"}     (of `node.init`) its processes stand still, and notice nothing of what follows
-    {"op": "abort"}     nothing of what is under way reaches the disk
-    {"op": "kill"}      (of `node.init`)
-    {"op": "lose"}      what was not synced is lost
+    {"op": "unplug"}    disconnect the node from the network
+    {"op": "pause"}     (`node.init`) stop the processes, so that they do not notice the next step
+    {"op": "abort"}     abort disk operations that are in progress
+    {"op": "kill"}      (`node.init`)
+    {"op": "lose"}      discard or tear unsynced writes
 
-and
+The others are:
 
-    {"op": "boot"}      before a process starts: the disk is there, and the network
-    {"op": "settle"}    the disk is out of the node, as it is, until the next boot
+    {"op": "boot"}      mount the disk and connect the network, before a process starts
+    {"op": "settle"}    unmount the disk with its current contents, until the next boot
     {"op": "disk", "condition": a `worlds.DiskCondition`}
-    {"op": "written"}   answer tells whether any process on the node has ever written to the disk
-    {"op": "trap", "step": a `worlds.CrashStep`}    the power is cut there at the next flush; null: no more
+    {"op": "written"}   returns whether any process on the node has ever written to the disk
+    {"op": "trap", "step": a `worlds.CrashStep`}    cut the power at that step of the next sync; null clears
 """
 
 from __future__ import annotations
@@ -39,13 +39,16 @@ _FLAGS = struct.Struct("16sH14x")
 
 
 class Machine:
-    """Implements `node.init.Damage`."""
+    """A node's power supply and disk. Implements `node.init.Damage`."""
 
     has_disk = True
 
     def __init__(self, folder: str, silence: Callable[[bool], None] | None = None) -> None:
-        """`folder`: what the disk has. `silence`: how nobody hears from the node any more, or hears again, if
-        it is not for its network interface to do that."""
+        """`folder` is the directory that the disk covers.
+
+        `silence(True)` disconnects the node, and `silence(False)` reconnects it. By default, they set its
+        network interface down and up.
+        """
         self._disk = Disk(folder)
         self._silence = silence or _pull_plug
 
@@ -79,18 +82,19 @@ class Machine:
         return None
 
     def _cut_at_once(self) -> None:
-        """A trap's power cut: it comes from within, and cannot wait until all stand still."""
-        self._silence(True)  # first: nobody hears them end
+        """Cut the power for a crash point. This runs inside a disk request, so it cannot pause the node
+        first."""
+        self._silence(True)  # first, so that peers do not see the connections close
         self._disk.has_no_power = True
-        with suppress(ProcessLookupError):  # they have just ended
+        with suppress(ProcessLookupError):  # the processes have just exited
             os.kill(-1, signal.SIGKILL)
 
     def heal(self) -> None:
-        """It all ends with the node."""
+        """Do nothing: the mount and the interface disappear with the node."""
 
 
 def _pull_plug(out: bool) -> None:
-    """Of the node's network interface, or put it in again."""
+    """Set the node's network interface down if `out` is true, and up otherwise."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         _, flags = _FLAGS.unpack(fcntl.ioctl(sock, _GET_FLAGS, _FLAGS.pack(_INTERFACE, 0)))
         flags = flags & ~_UP if out else flags | _UP

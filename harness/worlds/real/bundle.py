@@ -1,9 +1,9 @@
-"""What of this machine goes into an image: a Python, the agent, and a shell.
+"""Collects the files of this machine that nodes need: Python, splitbrain, a shell and basic tools.
 
-An image that is made of this machine's own files needs no registry and no network, and is the very code that
-is being worked on. Every file has the path that it has here, so that a command line that works here works
-there. Programs bring their libraries, and these the program that loads them: under another root, `PREFIX`,
-the same files run in any image, whatever C library it has, or none.
+An image built from local files needs no registry or network, and contains exactly the code under development.
+Every file keeps its path, so a command line that works here also works there. Programs come with their shared
+libraries and the dynamic loader. Installed under `PREFIX`, they therefore run in any image, whichever C
+library it has, if any.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from pathlib import Path
 from splitbrain import ROOT
 
 PREFIX = "/splitbrain"
-"""Where these files are in an image that is not made of them."""
+"""The directory under which the bundle is installed in a third-party image."""
 
 TOP_LEVEL = ("__init__.py", "_compat")
 """The files of `splitbrain` that every import of it loads."""
@@ -36,27 +36,27 @@ _PROGRAMS = (
     *("ls", "cat", "cp", "mv", "rm", "ln", "mkdir", "touch", "stat", "chmod", "chown", "find", "df", "du"),
     *("grep", "sed", "awk", "head", "tail", "wc", "sort", "tar", "ip", "ss", "tc"),
 )
-"""What a command or a person on a node may ask for, as far as this machine has it."""
+"""The tools that are bundled for commands and interactive shells, if this machine has them."""
 
 _ETC = ("/etc/passwd", "/etc/group", "/etc/nsswitch.conf", "/etc/ld.so.cache")
 _UNUSED = re.compile(
     r".*/(test|idlelib|lib2to3|tkinter|turtledemo|ensurepip|site-packages|config-[^/]*"
     r"|lib-dynload/(_test|_tkinter|_ctypes_test|xx)[^/]*|[^/]*\.opt-[12]\.pyc)"
 )
-"""Of the standard library: what no node asks for, and what needs a display."""
+"""The parts of the standard library that are left out, because no node uses them or they need a display."""
 
 
 class Lacking(Exception):
-    """This machine lacks something that the image needs. The message says what to do."""
+    """An error for a file that the bundle needs and this machine lacks. The message includes the remedy."""
 
 
 def python() -> str:
-    """The Python that this one is made of, if this is one of a virtual environment."""
+    """Return the path of the real interpreter, behind any virtual environment's symlink."""
     return os.path.realpath(sys.executable)
 
 
 def sources(*packages: str) -> list[str]:
-    """The files that change as somebody works on them; of all that nodes need, if no package is named."""
+    """Return the source files of the given splitbrain packages, by default of all that nodes need."""
     return sorted(
         file for package in packages or _PACKAGES for file in _files(str(ROOT / "splitbrain" / package))
     )
@@ -64,7 +64,7 @@ def sources(*packages: str) -> list[str]:
 
 @cache
 def programs() -> tuple[str, ...]:
-    """All other files, but for the libraries that they need."""
+    """Return the files of Python and the tools, without the shared libraries that they need."""
     found = [path for name in _PROGRAMS if (path := shutil.which(name))]
     if shutil.which("sh") is None:
         raise Lacking("there is no sh on this machine")
@@ -83,7 +83,7 @@ def programs() -> tuple[str, ...]:
 
 
 def libraries(files: Iterable[str]) -> tuple[str, set[str]]:
-    """The program that loads libraries, and all the libraries that these files need."""
+    """Return the dynamic loader, and all shared libraries that `files` need."""
     binaries = [file for file in files if _is_binary(file)]
     listed = subprocess.run(["ldd", *binaries], capture_output=True, text=True, check=False).stdout
     found = set(re.findall(r"^\t(?:\S+ => )?(/\S+) \(0x", listed, re.MULTILINE))
@@ -94,7 +94,7 @@ def libraries(files: Iterable[str]) -> tuple[str, set[str]]:
 
 
 def fingerprint(files: Iterable[str]) -> str:
-    """Changes with any of the files, but for compiled ones, which are there once they were needed."""
+    """Return a hash of the files' metadata. Bytecode is ignored, because Python creates it on demand."""
     digest = hashlib.sha256()
     for file in files:
         if "/__pycache__/" in file:
@@ -105,7 +105,7 @@ def fingerprint(files: Iterable[str]) -> str:
 
 
 def pack(tar: tarfile.TarFile, folder: str, files: Iterable[str]) -> None:
-    """Add the files, and every link on the way to them, under the folder."""
+    """Add the files to the archive under `folder`, with all directories and symlinks that lead to them."""
     added: set[str] = set()
     for file in files:
         for path in _way(file):
@@ -115,14 +115,14 @@ def pack(tar: tarfile.TarFile, folder: str, files: Iterable[str]) -> None:
 
 
 def _inside(path: str, member: tarfile.TarInfo) -> tarfile.TarInfo:
-    """Wherever the folder is, its links lead to its own files."""
+    """Make an absolute symlink relative, so that it stays inside the bundle wherever that is unpacked."""
     if member.issym() and os.path.isabs(member.linkname):
         member.linkname = os.path.relpath(member.linkname, os.path.dirname(path))
     return member
 
 
 def _way(path: str) -> Iterator[str]:
-    """All that must be there for the path to lead to its file: folders, links, and in the end the file."""
+    """Yield the directories and symlinks that are needed to resolve `path`, and finally the file itself."""
     parts, at = Path(path).parts[1:], "/"
     for i, part in enumerate(parts):
         at = os.path.join(at, part)
@@ -146,7 +146,7 @@ def _is_binary(path: str) -> bool:
 
 
 def _nftables() -> str:
-    """The file of the library that cuts links."""
+    """Return the path of libnftables. Raises Lacking if it is not installed."""
     try:
         ctypes.CDLL("libnftables.so.1")
     except OSError as error:
@@ -155,11 +155,11 @@ def _nftables() -> str:
         ) from error
     maps = Path("/proc/self/maps").read_text()
     file = next(line.split()[-1] for line in maps.splitlines() if "libnftables.so.1" in line)
-    return os.path.join(os.path.dirname(file), "libnftables.so.1")  # its name, which leads there
+    return os.path.join(os.path.dirname(file), "libnftables.so.1")  # the soname, a symlink to the mapped file
 
 
 def folders_of_libraries() -> list[str]:
-    """The folders from which this process, and a library that it loads, may take something."""
+    """Return the top-level directories from which this process and its libraries may load files."""
     folders = {"/usr", "/lib", "/lib64", "/opt", sys.prefix, sys.base_prefix, str(ROOT), os.getcwd()}
     folders.update(os.path.abspath(path) for path in sys.path)
     there = {folder for folder in folders if os.path.isdir(folder) and not os.path.islink(folder)}

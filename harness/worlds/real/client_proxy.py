@@ -1,8 +1,8 @@
-"""Clients that live inside a cluster's network, as the harness sees them.
+"""Proxies for clients that run inside a cluster's network.
 
-A client library that opens its own sockets, and follows the addresses that the system tells it, works only
-where these addresses lead to the system. So it lives in a process there (`client_host`), and the harness
-holds a stand-in: a method that is awaited here is called there.
+A client library that opens its own sockets, and follows the addresses that the system advertises, works only
+where those addresses are reachable. It therefore runs in a process inside the network (`node.client_host`).
+The harness holds a proxy, whose methods forward each call to that process.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from splitbrain.harness.worlds import ClientError, SetupError
 from splitbrain.harness.worlds.node.client_host import CALL_BYTES, LENGTH_BYTES
 
 MODULE = "splitbrain.harness.worlds.node.client_host"
-"""What is started inside, with the number of a file descriptor."""
+"""The module that is run inside the network, with a socket's descriptor as its argument."""
 
 _OUTCOMES = {
     "refused": Refused,
@@ -31,7 +31,7 @@ _OUTCOMES = {
 
 
 class ClientHost:
-    """The harness's end of one process of clients. Belongs to the event loop that it was made on."""
+    """The harness's connection to one client host process. It is bound to the event loop that created it."""
 
     def __init__(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, log: Path, path: Sequence[str]
@@ -46,12 +46,14 @@ class ClientHost:
 
     @classmethod
     async def on(cls, sock: socket.socket, log: Path, path: Sequence[str] | None = None) -> ClientHost:
-        """Takes over `sock`, whose other end the process has. `log`: where that process complains. `path`:
-        where it finds modules, if not where this one does."""
+        """Create a ClientHost that takes ownership of `sock`, a socket connected to the process.
+
+        `log` is the process's log file. `path` is the `sys.path` for it, by default the harness's own.
+        """
         return cls(*await asyncio.open_connection(sock=sock), log, sys.path if path is None else path)
 
     async def make(self, factory: Callable[..., Any], arguments: Sequence[Any]) -> Any:
-        """Have a client made; returns its stand-in."""
+        """Create a client in the host process, and return its proxy."""
         name = getattr(factory, "__qualname__", repr(factory))
         try:
             order = pickle.dumps((factory, tuple(arguments)))
@@ -67,18 +69,20 @@ class ClientHost:
 
     @property
     def has_ended(self) -> bool:
-        """Whether the process is gone, so that another is needed."""
+        """Whether the process has exited, so that a new one is needed."""
         return self._writer.is_closing()
 
     def close(self) -> None:
-        """Idempotent. The process ends with its socket."""
+        """Close the socket, which makes the process exit. Idempotent."""
         self._reading.cancel()
         self._writer.transport.abort()
         self._fail(ClientError("the cluster is closed"))
 
     def lose(self, why: str) -> None:
-        """The network that the clients are in is gone, and they with it. What they were asked may have
-        happened; what they are asked from now on does not."""
+        """Fail all calls because the clients' network is gone.
+
+        Pending calls raise Indeterminate, since they may have taken effect. Later calls raise Disconnected.
+        """
         self._lost = why
         self._reading.cancel()
         self._writer.transport.abort()
@@ -120,7 +124,7 @@ class ClientHost:
                 message = await reader.readexactly(length)
                 answer = self._calls.get(int.from_bytes(message[:CALL_BYTES]))
                 if answer is None or answer.done():
-                    continue  # it was given up
+                    continue  # the call was cancelled
                 try:
                     outcome, value = pickle.loads(message[CALL_BYTES:])
                 except Exception as error:
@@ -142,7 +146,10 @@ class ClientHost:
 
 
 class _StandIn:
-    """Has the methods of one client; `isinstance` sees them, as it sees those of the client."""
+    """The base class of client proxies.
+
+    Each proxy gets a subclass with the client's methods, so that `isinstance` checks against protocols work.
+    """
 
     def __init__(self, host: ClientHost, client: int) -> None:
         self._host = host

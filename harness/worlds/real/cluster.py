@@ -1,4 +1,4 @@
-"""What clusters have in common whose nodes have an init each: faults, logs, ends of processes, clients."""
+"""The base class of clusters whose nodes each run an init: process faults, logs, exits and clients."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ from splitbrain.harness.worlds.real.control import Host, numbered
 from splitbrain.harness.worlds.resources import Scarcity
 
 CLOCKS = frozenset({"clock offset", "clock drift", "clock strobe", "clock reading"})
-"""What nodes with an init can do besides, where their kernel allows it (`worlds.clocks`)."""
+"""The clock capabilities of nodes with an init, if the kernel allows tracing (`worlds.clocks`)."""
 
 _LAST_WORDS_SECONDS = 5.0
-"""How long a host that is about to be closed may take to end its node."""
+"""How long to wait for the inits to kill their processes when the cluster closes."""
 
 _PROBE_SECONDS = 0.005
 """How long probes get to cross a link before they are counted."""
@@ -30,12 +30,12 @@ _LOG_CHECK_SECONDS = 0.1
 
 
 class OnHosts(ABC):
-    """Belongs to the event loop on which it comes up."""
+    """The base class of clusters that control each node through its init. Bound to one event loop."""
 
     capabilities: frozenset[str]
 
     def __init__(self, nodes: Sequence[str], directory: Path) -> None:
-        """`directory`: of the logs."""
+        """`directory` holds the nodes' logs."""
         self.nodes = tuple(nodes)
         self.exits: list[Exit] = []
         self._directory = directory.resolve()
@@ -43,7 +43,8 @@ class OnHosts(ABC):
         self._hosts: dict[str, Host] = {}
         self._subscribers: list[Callable[[Exit], None]] = []
         self._client_hosts: dict[str | None, asyncio.Task[ClientHost]] = {}
-        """The processes of clients: one beside the nodes (None), one behind each node's links."""
+        """The client host processes, by the node whose links they share. None is for the one outside all
+        nodes."""
         self._probe_ports: dict[str, int] = {}
         self._log_timer: asyncio.TimerHandle | None = None
 
@@ -105,11 +106,11 @@ class OnHosts(ABC):
         return await self._hosts[node].offset()
 
     async def _end_nodes(self) -> None:
-        """What they have said may be on its way to the logs yet: it comes before the answer."""
+        """Kill all processes and close the channels. Pending output reaches the logs before the responses."""
         with suppress(TimeoutError):
             async with asyncio.timeout(_LAST_WORDS_SECONDS):
                 kills = (host.request({"op": "kill"}) for host in self._hosts.values())
-                await asyncio.gather(*kills, return_exceptions=True)  # some may be gone
+                await asyncio.gather(*kills, return_exceptions=True)  # some inits may be gone
         for host in self._hosts.values():
             host.close()
 
@@ -151,12 +152,12 @@ class OnHosts(ABC):
     async def is_paused(self, node: str) -> bool | None:
         return await self._hosts[node].is_paused()
 
-    # --- Streams
+    # --- Connections
 
     async def reset(self, links: Iterable[Link]) -> int:
-        """At both ends: one may not hear what the other says."""
+        """Reset the connections at both ends, because a cut link may keep the RST from reaching the peer."""
         links = set(links)
-        numbered(links, self._index)  # or there is no such link
+        numbered(links, self._index)  # raises for an unknown link
         peers: dict[str, set[str]] = {}
         for one, other in links:
             if self.running(one) and self.running(other):
@@ -166,7 +167,7 @@ class OnHosts(ABC):
         return len({str(stream) for found in told for stream in found})
 
     async def _reset_at(self, node: str, others: Iterable[str]) -> Sequence[Stream]:
-        """Those of the node's with these others; which they were."""
+        """Reset the node's connections to `others`, and return them."""
         addresses = sorted({address for other in others for address in self._all_addresses(other)})
         try:
             return await self._reset_streams(node, addresses, self._spared_ports())
@@ -176,15 +177,16 @@ class OnHosts(ABC):
     async def _reset_streams(
         self, node: str, peers: Sequence[str], spared: Sequence[int]
     ) -> Sequence[Stream]:
-        """By the node's init. On a slow host a new process would take longer than the fault."""
+        """Have the node's init reset the connections. On a slow host, a new process would outlast the
+        fault."""
         return await self._hosts[node].reset(peers, spared)
 
     def _all_addresses(self, node: str) -> set[str]:
-        """By which others may know the node."""
+        """Return every address at which other nodes may reach the node."""
         return {self.address(node)}
 
     def _spared_ports(self) -> Sequence[int]:
-        """Those whose streams are not the system's."""
+        """Return the ports whose connections must not be reset, because they do not belong to the system."""
         return ()
 
     @abstractmethod
@@ -196,7 +198,7 @@ class OnHosts(ABC):
         starting = self._client_hosts.get(at)
         if starting is None or (starting.done() and (starting.exception() or starting.result().has_ended)):
             self._client_hosts[at] = asyncio.create_task(self._start_client_host(at))
-        # Shared by all who make clients at once: one that is given up must not end it for the others.
+        # Concurrent callers share the task, so cancelling one of them must not cancel it.
         host = await asyncio.shield(self._client_hosts[at])
         return await host.make(factory, arguments)
 

@@ -1,9 +1,8 @@
-"""The harness's end of the `netns` world's control sockets: one `Channel` to the hub, one `Host` per node.
+"""The harness's end of the control sockets: a `Channel` to the hub, and a `Host` for each node.
 
-(The `docker` world has the same, and carries what goes over them into its containers.)
-
-The messages are those of `netns.hub` and `node.init`. The other ends answer in the order of the requests,
-so that an answer, and the file descriptor that comes with it, belongs to the oldest request without one.
+`netns.hub` and `node.init` define the messages. The `docker` and `ssh` worlds tunnel them (`node.framing`).
+Peers respond in request order, so a response, and any file descriptor that comes with it, belongs to the
+oldest pending request.
 """
 
 from __future__ import annotations
@@ -25,15 +24,16 @@ from splitbrain.harness.worlds.links.reset import Stream
 
 _MESSAGE_BYTES_MAX = 1 << 20
 _ANSWER_TIMEOUT_SECONDS = 30.0
-"""Far above what anything takes: a process that waits for a dead disk cannot even be killed."""
+"""Far longer than any request takes. It is needed because a process blocked on a dead disk cannot be
+killed."""
 
 
 class Unanswered(InjectionError):
-    """Nobody knows whether the request is fulfilled, or will be."""
+    """A timeout of a control request. The request may have taken effect, or may do so later."""
 
 
 class Channel:
-    """Requests out, answers back in order, notices in between. Takes over `sock`, a SEQPACKET socket."""
+    """An ordered request-response channel that also receives notices. It owns `sock`, a SEQPACKET socket."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class Channel:
         on_notice: Callable[[dict[str, Any]], None],
         on_lost: Callable[[], None],
     ) -> None:
-        """`on_lost` is called once, when the other end is gone or after `close`."""
+        """`on_lost` is called once, when the peer disconnects or the channel is closed."""
         sock.setblocking(False)
         self._sock = sock
         self._peer = peer
@@ -55,15 +55,15 @@ class Channel:
         self._loop.add_reader(sock.fileno(), self._receive)
 
     async def request(self, message: Mapping[str, Any], fds: Sequence[int] = ()) -> list[int]:
-        """Send, and wait for the answer: the file descriptors it carries, which are the caller's to close.
+        """Send a request, and return the file descriptors of its response. The caller must close them.
 
-        Raises InjectionError with the other end's words if it refuses, and if it is gone.
+        Raises InjectionError if the peer refuses the request or has disconnected.
         """
         received, _ = await self._exchange(message, fds)
         return received
 
     async def ask(self, message: Mapping[str, Any]) -> Any:
-        """The same, for what the answer tells."""
+        """Send a request, and return the result in its response. Raises InjectionError like `request`."""
         _, told = await self._exchange(message, ())
         return told
 
@@ -91,11 +91,11 @@ class Channel:
             ) from None
         except asyncio.CancelledError:
             if answer.done() and not answer.cancelled() and answer.exception() is None:
-                _close_all(answer.result()[0])  # the answer and the cancellation came in one turn of the loop
+                _close_all(answer.result()[0])  # cancelled in the same loop iteration as the response
             raise
 
     def close(self) -> None:
-        """Fail what is waiting. The other end sees the socket's end, and ends itself. Idempotent."""
+        """Fail all pending requests and close the socket, which makes the peer exit. Idempotent."""
         if not self._open:
             return
         self._open = False
@@ -125,7 +125,7 @@ class Channel:
                 self._on_notice(message)
                 continue
             answer = self._waiting.popleft()
-            if answer.done():  # whoever asked was cancelled
+            if answer.done():  # the caller was cancelled
                 _close_all(fds)
             elif "error" in message:
                 answer.set_exception(InjectionError(message["error"]))
@@ -146,13 +146,13 @@ class Channel:
 
 
 class Host:
-    """One node: what runs on it, and the channel to its init."""
+    """The harness's handle on one node: the channel to its init, and the processes spawned through it."""
 
     def __init__(self, node: str, sock: socket.socket, on_exit: Callable[[Exit], None]) -> None:
         self._node = node
         self._on_exit = on_exit
         self._ids = itertools.count()
-        self._running: dict[int, asyncio.Future[int]] = {}  # id -> wait status, when it has ended
+        self._running: dict[int, asyncio.Future[int]] = {}  # id -> future of the wait status
         self._main: int | None = None
         self._closing = False
         self._killings: set[asyncio.Task[list[int]]] = set()
@@ -166,13 +166,13 @@ class Host:
         await self._channel.request(message)
 
     async def ask(self, message: Mapping[str, Any]) -> Any:
-        """The same, for what the answer tells."""
+        """Send a request to the init, and return its result."""
         return await self._channel.ask(message)
 
     async def offset(self) -> float | None:
-        """How many seconds the wall clock of the node's process is off.
+        """Return the offset of the wall clock of the node's process, in seconds.
 
-        None if it does not run, or is paused.
+        Returns None if the process is not running or is paused.
         """
         if self._main is None:
             return None
@@ -182,12 +182,12 @@ class Host:
         if told is None:
             return None
         process_ns, host_ns = told
-        if before_ns <= host_ns <= after_ns:  # as far as anybody can tell, the host's own clock is right
+        if before_ns <= host_ns <= after_ns:  # the host's clock agrees with ours within the round trip
             return float(process_ns - host_ns) / 1e9
         return float(process_ns - (before_ns + after_ns) // 2) / 1e9
 
     async def is_paused(self) -> bool | None:
-        """Whether the node's process stands still; None if it does not run, or the init cannot tell."""
+        """Return whether the node's process is stopped, or None if it is not running or that is unknown."""
         if self._main is None:
             return None
         try:
@@ -197,7 +197,7 @@ class Host:
         return paused
 
     async def reset(self, peers: Sequence[str], spared: Sequence[int]) -> Sequence[Stream]:
-        """End the node's streams with these addresses (`worlds.reset`); which they were."""
+        """Reset the node's connections to the addresses `peers` (`links.reset`), and return them."""
         found: Sequence[Stream] = await self._channel.ask({"op": "reset", "peers": peers, "spared": spared})
         return found
 
@@ -223,7 +223,10 @@ class Host:
     async def run(
         self, argv: Sequence[str], env: Mapping[str, str], timeout: float, user: str | None = None
     ) -> Completed:
-        """Raises TimeoutError after killing it, and SetupError if it cannot be started."""
+        """Run a command on the node and wait for it to exit.
+
+        Raises SetupError if it cannot be started. After `timeout` seconds, kills it and raises TimeoutError.
+        """
         process = next(self._ids)
         (stdout_read, stdout_write), (stderr_read, stderr_write) = os.pipe(), os.pipe()
         outputs = [os.fdopen(read, "rb") for read in (stdout_read, stderr_read)]
@@ -239,7 +242,7 @@ class Host:
         except SetupError:
             raise
         except BaseException as error:
-            # It may have been given up before it was known to run.
+            # The command may have started even if the spawn request was cancelled.
             await self.request({"op": "kill", "id": process})
             if isinstance(error, TimeoutError):
                 words = f"{argv[0]} on {self._node} did not end within {timeout:g} s"
@@ -251,7 +254,7 @@ class Host:
         return Completed(os.waitstatus_to_exitcode(status), stdout, stderr)
 
     def close(self) -> None:
-        """Idempotent. What runs is about to be killed."""
+        """Close the channel, which makes the init exit and kills the node's processes. Idempotent."""
         self._closing = True
         self._channel.close()
 
@@ -266,7 +269,7 @@ class Host:
         *,
         alone: bool,
     ) -> asyncio.Future[int]:
-        # Known before it is asked for: it may end before this coroutine runs again.
+        # Register it before the request, because it may exit before this coroutine resumes.
         ended = self._running[process] = asyncio.get_running_loop().create_future()
         request = {
             "op": "spawn",
@@ -287,11 +290,11 @@ class Host:
         return ended
 
     def _give_up(self, process: int) -> None:
-        """It may start yet: then it is killed, for requests are answered in their order."""
+        """Kill a process whose spawn request timed out. Requests are ordered, so this covers a late start."""
         killing = asyncio.create_task(self._channel.request({"op": "kill", "id": process}))
         self._killings.add(killing)
         killing.add_done_callback(self._killings.discard)
-        killing.add_done_callback(lambda done: done.cancelled() or done.exception())  # it may be gone
+        killing.add_done_callback(lambda done: done.cancelled() or done.exception())  # the init may be gone
 
     def _ended(self, notice: dict[str, Any]) -> None:
         words = in_words(notice["status"])
@@ -310,7 +313,7 @@ class Host:
     def _end(self, process: int, status: int, words: str, expected: bool, lost: bool = False) -> None:
         ended = self._running.pop(process, None)
         if ended is None:
-            return  # it was given up
+            return  # its spawn request had failed or timed out
         if not ended.done():
             ended.set_result(status)
         if process == self._main:
@@ -319,7 +322,7 @@ class Host:
 
 
 def numbered(links: Iterable[Link], numbers: Mapping[str, int]) -> list[tuple[int, int]]:
-    """The links as the hub knows them. InjectionError if there is no such link."""
+    """Return the links as sorted pairs of node numbers. Raises InjectionError for an unknown link."""
     wanted = set(links)
     for sender, receiver in wanted:
         if sender == receiver or not numbers.keys() >= {sender, receiver}:
@@ -330,7 +333,7 @@ def numbered(links: Iterable[Link], numbers: Mapping[str, int]) -> list[tuple[in
 def shaped(
     links: Mapping[Link, Shape], numbers: Mapping[str, int]
 ) -> list[tuple[dict[str, float], list[tuple[int, int]]]]:
-    """The same of shapes: each one's fields, and the links that have it."""
+    """Encode shaped links for the hub: the fields of each shape, with its links as pairs of node numbers."""
     numbered(links, numbers)
     found: dict[Shape, list[tuple[int, int]]] = {}
     for (sender, receiver), shape in links.items():
@@ -339,7 +342,7 @@ def shaped(
 
 
 def in_words(status: int) -> str:
-    """A wait status (wait(2)) as people say it: "exit status 1", "killed by SIGSEGV"."""
+    """Format a wait status (wait(2)), for example as "exit status 1" or "killed by SIGSEGV"."""
     code = os.waitstatus_to_exitcode(status)
     if code >= 0:
         return f"exit status {code}"

@@ -1,8 +1,8 @@
 """Keeps the harness's own process from dialling addresses that exist only inside a cluster's network.
 
-From outside they lead off this machine, by the default route. So whoever dials one is told where clients
-belong. Python announces every connection of its sockets, whichever library makes it; libraries that are not
-written in Python are not seen.
+From outside, the default route would send such packets off this machine. Dialling one therefore raises an
+error that explains how to create a client. The guard is an audit hook, so it covers Python's sockets,
+whichever library uses them, but not sockets that native code opens.
 """
 
 from __future__ import annotations
@@ -17,30 +17,29 @@ from splitbrain.harness.worlds import SetupError
 
 
 class Inside(socket.socket):
-    """A socket that was made inside the cluster's network: it leads there."""
+    """A socket that was created inside the cluster's network, and is therefore exempt from the guard."""
 
 
 _DIALLING = ("socket.connect", "socket.sendto", "socket.sendmsg")
 
 _fenced: Counter[str] = Counter()
-"""How many open clusters have a network, by what its addresses begin with: "198.18.0.", or "172.18.0.2." for
-one address."""
+"""The number of open clusters by guarded address prefix: "198.18.0.", or "172.18.0.2." for one address."""
 
 
 def put_up(prefix: str) -> None:
-    """From now on nobody here dials an address that begins so."""
+    """Forbid this process to dial addresses that start with `prefix`."""
     _listen()
     _fenced[prefix] += 1
 
 
 def take_down(prefix: str) -> None:
-    """One cluster less has the network."""
+    """Undo one call of `put_up`."""
     _fenced[prefix] -= 1
 
 
 @cache
 def _listen() -> None:
-    """Once: a hook stays for as long as the process lives."""
+    """Install the audit hook, once. Audit hooks cannot be removed."""
     sys.addaudithook(_dialled)
 
 

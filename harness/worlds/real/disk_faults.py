@@ -1,5 +1,4 @@
-"""What clusters have in common whose nodes' inits have a `power.Machine`: power cuts, and disks that are
-harmed."""
+"""Power and disk faults for clusters whose inits have a `power.Machine`."""
 
 from __future__ import annotations
 
@@ -14,29 +13,30 @@ from splitbrain.harness.worlds.node.power import STEPS
 from splitbrain.harness.worlds.real.cluster import OnHosts
 
 DISKS = frozenset({"power", "slow disk", "full disk", "failing disk", "read-only disk", "flush trap"})
-"""What nodes with such a machine can do besides."""
+"""The capabilities that a `power.Machine` adds."""
 ROT = frozenset({"rotten disk", "misdirected disk"})
-"""What they can do all the same without one, where they have a Python."""
+"""The disk corruption capabilities. They need only Python on the node, and no `power.Machine`."""
 
 
 class OnDisks(OnHosts, Limited):
-    """Which has them if it says so in its capabilities."""
+    """The base class of clusters that can inject power and disk faults. `capabilities` lists the supported
+    ones."""
 
     capabilities: frozenset[str]
 
     def __init__(self, nodes: Sequence[str], directory: Path) -> None:
         super().__init__(nodes, directory)
         self._traps: dict[str, Callable[[], None]] = {}
-        """Those that are set, and whom to tell that they sprang."""
+        """The callback of each node's crash point, for the nodes that have one set."""
 
     @property
     def _has_disks(self) -> bool:
         return self.capabilities >= DISKS
 
     async def _boot_node(self, node: str) -> None:
-        """Before its process starts."""
+        """Mount the node's disk and connect its network. Call this before starting its process."""
         if self._has_disks and not self.running(node):
-            await self.kill(node)  # nobody may have anything open
+            await self.kill(node)  # no process may have a file open
             await self._hosts[node].request({"op": "boot"})
 
     async def power_off(self, node: str) -> None:
@@ -60,7 +60,7 @@ class OnDisks(OnHosts, Limited):
     async def clear_traps(self, node: str) -> None:
         if node in self._traps:
             await self._hosts[node].request({"op": "trap", "step": None})
-            self._traps.pop(node, None)  # if it sprang before that, everybody knows now
+            self._traps.pop(node, None)  # if it triggered first, the exit has already been reported
 
     async def kill(self, node: str) -> None:
         await self.clear_traps(node)
@@ -103,7 +103,7 @@ class OnDisks(OnHosts, Limited):
         return done.check().stdout.decode() or None
 
     def _program(self, node: str, code: str) -> Sequence[str]:
-        """The command that runs a text on the node, which needs nothing but Python."""
+        """Return the command that runs `code` on the node. The code may import only the standard library."""
         return [*self.python(node), "-S", "-c", code]
 
     async def wipe(self, node: str) -> None:

@@ -1,4 +1,4 @@
-"""Calls that block, awaited: for worlds whose libraries know no event loop."""
+"""Helpers that await blocking calls, for worlds whose libraries are not async."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ _Result = TypeVar("_Result")
 async def on_thread(
     function: Callable[..., _Result], *arguments: Any, threads: Executor | None = None
 ) -> _Result:
-    """Call what blocks. Who is cancelled waits for its end all the same: nothing goes on unseen."""
+    """Run a blocking function on a thread. On cancellation, wait for it to finish so that no work outlives
+    the caller."""
     call = asyncio.get_running_loop().run_in_executor(threads, partial(function, *arguments))
     try:
         return await asyncio.shield(call)
@@ -26,7 +27,8 @@ async def on_thread(
 async def made_on_thread(
     make: Callable[..., _Result], *arguments: Any, undo: Callable[[_Result], None], threads: Executor
 ) -> _Result:
-    """The same for what may take long and can be undone: who is cancelled does not wait."""
+    """Run a slow constructor on a thread. On cancellation, return at once and pass a late result to
+    `undo`."""
     call = threads.submit(make, *arguments)
 
     def forget(made: Future[_Result]) -> None:

@@ -1,15 +1,15 @@
-"""The `sim` world: the whole cluster in one process, in virtual time, decided by a seed.
+"""The `sim` world: a deterministic simulation of the whole cluster in one process, in virtual time.
 
 Rules
 -----
-1. The same seed gives the same run, to the byte: everything that happens is a function of the seed, the test
-   and the program under test.
-2. Programs run unmodified on simulated ports (`programs` has the convention); what they ask of the real
-   machine is refused by name (`sandbox`).
-3. What chance decides is drawn by place and number (`chance`), and what departs from the ordinary is listed
-   (`departures`), so that a run can be repeated with less.
+1. The same seed gives the same run, byte for byte. Everything that happens is a function of the seed, the
+   test and the program under test.
+2. Programs run unmodified on simulated ports (see `programs`). A call that would reach the real machine
+   raises an error that names it (`sandbox`).
+3. Random draws are keyed by place and sequence number (`randomness`), and every injected deviation is
+   recorded (`departures`), so that a run can be replayed with fewer of them.
 
-No root, no namespaces, no sockets: it works wherever Python does.
+It needs no root, namespaces or sockets, so it works wherever Python does.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ NODES_MAX = 65_000
 
 
 class Sim:
-    """The world as `--world=sim` finds it: for one run at a time."""
+    """The `sim` world. An instance runs one simulation at a time."""
 
     name = "sim"
     capabilities = SIM_CAPABILITIES
@@ -41,10 +41,12 @@ class Sim:
     def __init__(
         self, departures: Mapping[tuple[str, int], Departure] | None = None, *, tells: bool = True
     ) -> None:
-        """`departures`: those that happen, instead of what chance would draw. `tells`: whether anybody wants
-        to know what the nodes did, step by step."""
+        """`departures` lists the deviations to replay, instead of drawing them at random.
+
+        `tells` enables recording the nodes' protocol steps.
+        """
         self.cluster: SimCluster | None = None
-        """The last one opened."""
+        """The most recently opened cluster."""
         self.loop: SimulatedLoop | None = None
         self._departures = departures
         self._tells = tells
@@ -53,8 +55,11 @@ class Sim:
         return None
 
     def run(self, main: Coroutine[Any, Any, _Result]) -> _Result:
-        """Raises `loop.Deadlock`, `loop.Livelock`, `loop.NotSimulated` and `watchdog.Endless`, besides what
-        `main` raises."""
+        """Run `main` on a new simulated loop, inside the sandbox.
+
+        Raises `loop.Deadlock`, `loop.Livelock`, `loop.NotSimulated`, `watchdog.Endless`, or what `main`
+        raises.
+        """
         loop = self.loop = SimulatedLoop()
         with sandbox.fences(loop), output(loop), watched(loop):
             return loop.run(main)

@@ -1,10 +1,10 @@
-"""A node's clock: virtual time, as far off as a nemesis sets it.
+"""A simulated node's clocks, which follow virtual time and which a nemesis can skew.
 
-The monotonic clock starts at a time of its own and runs at a rate of its own; it never goes back, whatever
-the rate becomes. The wall clock is the simulation's, off by an offset that may jump either way. Timers go by
-the monotonic clock, and come neither early nor late by it, though its rate may change while they are set.
+The monotonic clock has its own origin and rate, and never goes backwards when the rate changes. The wall
+clock is the simulation's time plus an offset, which may jump either way. Timers follow the monotonic clock,
+and fire on time by it even if its rate changes while they are pending.
 
-What a process does with asyncio's own timers (`asyncio.sleep`, time-outs) goes by true time.
+asyncio's own timers (`asyncio.sleep`, timeouts) follow true virtual time.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ class Clock:
     """One node's clock, and the clock port of its processes."""
 
     def __init__(self, loop: SimulatedLoop, started_ns: int) -> None:
-        """`started_ns`: what the monotonic clock shows at the beginning."""
+        """`started_ns` is the initial reading of the monotonic clock."""
         self.wall_offset_ns = 0
-        """By how much the wall clock is off, but for what of it changes with time (`skew`)."""
+        """The constant part of the wall clock's offset, without drift and strobe."""
         self._skew: Skew | None = None
         self._skewed_ns = loop.now_ns
         self._loop = loop
@@ -40,11 +40,12 @@ class Clock:
 
     @property
     def rate(self) -> float:
-        """Seconds of this clock per second."""
+        """The speed of the monotonic clock, relative to virtual time."""
         return self._rate_ppb / PPB
 
     def run_at(self, rate: float) -> None:
-        """From now on, so many seconds per second. More than none: a clock does not stand still."""
+        """Set the rate of the monotonic clock, and reschedule its pending timers. The rate must be
+        positive."""
         rate_ppb = round(rate * PPB)
         if rate_ppb <= 0:
             raise ValueError(f"a clock's rate must be positive, not {rate}")
@@ -55,7 +56,7 @@ class Clock:
         self._loop.set_anew(timers)
 
     def skew(self, skew: Skew) -> None:
-        """From now on it is so wrong."""
+        """Replace the clock's current skew with `skew`."""
         self.run_at(skew.rate)
         self.wall_offset_ns = skew.off_ns(0)
         self._skew = skew if skew.drift or skew.strobe else None
@@ -83,7 +84,7 @@ class Clock:
         over: asyncio.Future[None] = self._loop.create_future()
 
         def wake() -> None:
-            if not over.done():  # cancelled in the very turn in which the time is over
+            if not over.done():  # cancelled in the same instant as the timer fired
                 over.set_result(None)
 
         timer = self.call_at(self.monotonic_ns() + duration_ns, wake)
@@ -93,7 +94,7 @@ class Clock:
             timer.cancel()
 
     def until(self, when_ns: int) -> int:
-        """When it shows `when_ns` first, in the simulation's time."""
+        """Return the virtual time at which the monotonic clock first reads `when_ns`."""
         left_ns = when_ns - self._base_ns
         if self._rate_ppb != PPB:
             left_ns = -(-left_ns * PPB // self._rate_ppb)
@@ -101,8 +102,8 @@ class Clock:
 
 
 class Timer(Callback, eq=False):
-    """A pending call."""
+    """A pending call that is scheduled by a node's monotonic clock."""
 
     clock: Clock
     due_ns: int
-    """By that clock."""
+    """The reading of `clock` at which the timer fires."""

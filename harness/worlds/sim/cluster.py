@@ -1,12 +1,13 @@
-"""A simulated cluster: hosts, what runs on them, and all the damage that a nemesis may do.
+"""The simulated cluster: its hosts, their processes, and the faults that a nemesis can inject.
 
 Rules
 -----
-1. A node is a host with a disk and a clock, which outlive its processes, and at most one process.
-2. `kill` ends the process, and its kernel closes what it leaves behind; `power_off` ends the host.
-3. What a process logs is in its node's log, with the node's own time. What ends it, too.
-4. After every step of a process the program's `Watch` looks at it. What that finds wrong stops everything
-   where it is. So does an operation that is recorded as `fail` and had an effect (`ledger`).
+1. A node is a host with a disk, a clock and at most one process. The disk and the clock outlive the process.
+2. `kill` ends the process, and the host's kernel closes its sockets. `power_off` stops the whole host.
+3. A process's log output, stamped with the node's own clock, goes to the node's log. So does the exception
+   that ends it.
+4. After every callback of a process, the program's `Watch` checks its invariants. A violation freezes all
+   processes. So does an operation that was recorded as `fail` but took effect (`ledger`).
 """
 
 from __future__ import annotations
@@ -58,14 +59,14 @@ SIM_CAPABILITIES = frozenset(CAPABILITIES) - {
 }
 
 CRASH_EXIT_CODE = 70
-"""Of a process that ends with an exception (sysexits.h: EX_SOFTWARE)."""
+"""The exit code of a process that ends with an exception (sysexits.h: EX_SOFTWARE)."""
 
 
 _Trap = tuple[CrashStep, str, Callable[[], None] | None]
 
 
 class _Node:
-    """A host, what it has, and what runs on it."""
+    """The state of one simulated node: its host, disk, clock and current process."""
 
     def __init__(self, host: Host, disk: Disk, clock: Clock, directory: Path) -> None:
         self.host = host
@@ -81,7 +82,7 @@ class _Node:
 
 
 class SimCluster:
-    """Implements `harness.worlds.Cluster`, all of it but `run`."""
+    """A `Cluster` of simulated nodes. It cannot run commands, or clients that open their own sockets."""
 
     def __init__(
         self,
@@ -92,7 +93,7 @@ class SimCluster:
         departures: Departures,
         tells: bool,
     ) -> None:
-        """`tells`: whether processes' steps are noted, if their watch can."""
+        """`tells` enables recording the processes' protocol steps, if their watch supports that."""
         self.nodes = tuple(nodes)
         self.capabilities = SIM_CAPABILITIES
         self.exits: list[Exit] = []
@@ -105,7 +106,7 @@ class SimCluster:
         self._exit_callbacks: list[Callable[[Exit], None]] = []
         self._violation_callbacks: list[Callable[[str], None]] = []
         self.watches: dict[type, Watch] = {}
-        """One for each kind of program that ran."""
+        """The watch of each program type that has run."""
         self._processes = 0
         self._closed = False
         self._tells = tells
@@ -114,12 +115,12 @@ class SimCluster:
         for number, name in enumerate(nodes, 1):
             host = Host(name, f"10.0.{number >> 8}.{number & 255}", number)
             self._network.add(host)
-            # Machines have been up for different times.
+            # Each machine has a different uptime.
             clock = Clock(loop, clocks.below(10**15, number))
             self._nodes[name] = _Node(host, Disk(name, loop, seed, departures), clock, directory / name)
         loop.on_error = self._unhandled
 
-    # --- Looking
+    # --- Inspection
 
     def address(self, node: str) -> str:
         return self._nodes[node].host.address
@@ -136,7 +137,7 @@ class SimCluster:
         return directory
 
     async def write(self, node: str, name: str, data: bytes) -> None:
-        """For programs that read files: the simulated disk is another."""
+        """Write a real file in the node's home, such as a configuration. The simulated disk is separate."""
         path = self._home(node) / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(data)
@@ -157,7 +158,7 @@ class SimCluster:
         self._violation_callbacks.append(callback)
 
     def traffic(self) -> tuple[int, int]:
-        """How many datagrams and how many segments of streams were sent so far, clients' included."""
+        """Return the total numbers of datagrams and of TCP segments sent so far, including the clients'."""
         wires = self._network.wires()
         return sum(wire.datagrams for wire in wires), sum(wire.segments for wire in wires)
 
@@ -221,7 +222,7 @@ class SimCluster:
         return process
 
     async def _live(self, process: Process, program: Program, ports: Ports) -> None:
-        """The whole life of a process that ends by itself."""
+        """Run the program as the process's main task, and exit the process with its result."""
         try:
             code: object = await program(ports)
         except Exception as error:
@@ -278,7 +279,7 @@ class SimCluster:
         self._end(at.host.name, status, expected=True)
 
     def _end(self, node: str, status: str, *, expected: bool) -> None:
-        """The process is gone: tell everybody. (Whoever made it end: what follows is the harness's.)"""
+        """Kill the node's process, if any, then clean up and report the exit in the harness's context."""
         at = self._nodes[node]
         process = at.process
         if process is None:
@@ -302,7 +303,7 @@ class SimCluster:
         for callback in self._exit_callbacks:
             callback(record)
 
-    # --- Other damage
+    # --- Other faults
 
     async def cut(self, links: Iterable[Link]) -> None:
         self._network.cut(self._known(list(links)))
@@ -321,7 +322,7 @@ class SimCluster:
         return self._network.reset(self._known(set(links)))
 
     def _known(self, links: Collection[Link]) -> Collection[Link]:
-        """These links, if there are such. Raises InjectionError."""
+        """Return `links` after checking that they all exist. Raises InjectionError."""
         for source, target in links:
             if source == target or source not in self._nodes or target not in self._nodes:
                 raise InjectionError(f"there is no link from {source} to {target}")
@@ -357,7 +358,7 @@ class SimCluster:
         return None
 
     def _files_with(self, node: str, record: str) -> list[str]:
-        """The node's files that hold such records."""
+        """Return the names of the node's files that hold records of the kind `record`."""
         at = self._nodes[node]
         return [
             name
@@ -378,13 +379,13 @@ class SimCluster:
         self._disarm(self._nodes[node])
 
     def _stepped(self, node: str, step: CrashStep, file: str, data: bytes) -> None:
-        """The disk has come to a step: whether a trap waits for it."""
+        """Trigger the crash points that match the step which the node's disk has just reached."""
         at = self._nodes[node]
         records = frozenset() if at.watch is None else at.watch.records(node, file, data)
         reached = [trap for trap in at.traps if trap[1] in ("any", *records)]
         self._spring(at, [trap for trap in reached if trap[0] == step])
         if step == "synced" and any(trap[0] == "sent" for trap in reached):
-            # The end of a flush and what the process does then are one callback: the next one is after both.
+            # The process reacts to the sync within this callback, so the next one runs after its sends.
             with self._loop.outside():
                 harness_context().run(self._loop.call_soon, self._sent, at, reached)
 
@@ -428,10 +429,10 @@ class SimCluster:
             for node in self.nodes:
                 self._end(node, "killed by SIGKILL", expected=True)
 
-    # --- What processes say, and what is seen of them
+    # --- Invariant checks and error reports
 
     def _watch(self, program: Any) -> Watch | None:
-        """One for all programs of the same kind."""
+        """Return the watch that all programs of this type share, or None if the program has none."""
         make = getattr(program, "watch", None)
         if make is None:
             return None
@@ -456,7 +457,7 @@ class SimCluster:
         return look
 
     def _violate_soon(self, what: str) -> None:
-        """Stop everything after the callback that is running, which may be a process's."""
+        """Report a violation after the current callback, which may belong to a process."""
         with self._loop.outside():
             self._loop.call_soon(self._violated, what, context=harness_context())
 
@@ -472,7 +473,7 @@ class SimCluster:
             callback(what)
 
     def _report(self, process: Process, error: BaseException) -> None:
-        """What ended a process, in its log."""
+        """Write the exception that ended a process to its log."""
         if getattr(error, "code", None) is None:
             process.log("".join(traceback.format_exception(error.with_traceback(_own(error.__traceback__)))))
         else:
@@ -490,7 +491,7 @@ class SimCluster:
 
 
 def _program(process: Process, make: Callable[[], Program]) -> Program:
-    """Make the program, in the process's environment."""
+    """Call the program's factory with the process's environment, and with its log as stdout and stderr."""
     log = Log(process)
     harness, os.environ = os.environ, process.environ  # type: ignore[assignment]
     try:
@@ -501,7 +502,7 @@ def _program(process: Process, make: Callable[[], Program]) -> Program:
 
 
 def _own(trace: TracebackType | None) -> TracebackType | None:
-    """A traceback from where the program itself begins."""
+    """Strip the simulator's frames from the start of a traceback."""
     own = trace
     while own is not None and Path(own.tb_frame.f_code.co_filename).parent == Path(__file__).parent:
         own = own.tb_next

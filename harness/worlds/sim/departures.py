@@ -1,13 +1,13 @@
-"""What departs from the ordinary: the one datagram that is lost, the one sync that is slow.
+"""Departures: injected deviations of single events, such as one lost datagram or one slow sync.
 
 Rules
 -----
-1. By default every datagram arrives once, in order and after its link's latency, and every sync takes its
-   disk's time. What departs from that is a `Departure` of one numbered event at one place.
-2. A run under a seed draws departures as often as the `Shape` of the place says, and keeps a list of them.
-   The list alone, without seed and shapes, makes the same run again; a shorter one makes a simpler run.
+1. By default, every datagram arrives once, in order, after its link's latency, and every sync takes the
+   disk's normal time. A `Departure` is a deviation from that for one numbered event at one place.
+2. A seeded run draws departures with the probabilities in the place's `Shape`, and records them. That list
+   alone, without the seed and the shapes, reproduces the run. A shorter list gives a simpler run.
 
-Places are "n1>n2 datagram" (numbered datagrams of that link), "n1>n2 stream" (segments) and "n1 sync".
+The places are "n1>n2 datagram" (the datagrams of that link), "n1>n2 stream" (its TCP segments) and "n1 sync".
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ MILLISECOND = 1_000_000
 
 @dataclass(frozen=True, slots=True)
 class Departure:
-    """How one event departs: it is lost, happens twice (the second time so much later), or later."""
+    """The deviation of one event: it is lost, duplicated after `delay_ns`, or delayed by `delay_ns`."""
 
     kind: Kind
     delay_ns: int = 0
@@ -34,16 +34,17 @@ class Departure:
 
 @dataclass
 class Departures:
-    """All departures of one run: drawn and listed, or taken from a list."""
+    """The source and record of a run's departures. They are either drawn from the seed or replayed from a
+    list."""
 
     seed: int
     listed: Mapping[tuple[str, int], Departure] | None = None
-    """None: draw them."""
+    """The departures to replay, by place and event number. None means that they are drawn."""
     happened: dict[tuple[str, int], Departure] = field(default_factory=dict)
     _streams: dict[str, Stream] = field(default_factory=dict)
 
     def at(self, place: str, number: int, shape: Shape) -> Departure | None:
-        """How the event departs from the ordinary, if it does."""
+        """Return and record the departure of event `number` at `place`, or None if the event is normal."""
         if self.listed is not None:
             departure = self.listed.get((place, number))
         elif shape is ORDINARY:

@@ -1,25 +1,25 @@
-"""A simulated disk: what a process writes, what survives its death, and what survives a power cut.
+"""A simulated disk, which models what survives the death of a process and what survives a power cut.
 
 Rules
 -----
-1. The death of a process loses nothing that was written. A power cut loses what was not synced: of each file
-   the changes up to some point survive, and of the next one perhaps a part, if it appends: cut short at any
-   byte, or with sectors that were allotted and not written, which read as zeros. Of different files, any.
-2. A file whose creation was not synced may vanish; one whose removal was not may be back.
-3. `sync` covers what was written before it began; what a power cut meets half-way is lost or not, as chance
-   has it. `replace` is all or nothing; one that its process did not see end was done or not.
-4. A disk can be slow, or read-only. On a full one appending fails, having written a part, and so does
-   replacing; on a failing one flushing does, and replacing, after which the file is as it was, or new and not
-   safe. A flush that failed has dropped what it should have written: the system shows it to processes as
-   before, and later flushes do not write it. (Rebello et al., Can Applications Recover from fsync Failures?,
-   USENIX ATC 2020.)
-5. On purpose only, a disk rots (one bit of what is safe on it changes), or it turns out that it misdirected a
-   write long ago: a sector of what is safe is where another one was, and at its own place there is nothing.
-   (Bairavasundaram et al., An Analysis of Data Corruption in the Storage Stack, FAST 2008.)
+1. The death of a process loses no writes. A power cut loses unsynced ones: for each file, a prefix of its
+   changes survives. If the next change is an append, it may be torn: cut short at any byte, or with some
+   sectors allocated but unwritten, which read as zeros. Files are independent of each other.
+2. A file whose creation was not synced may vanish, and one whose removal was not synced may reappear.
+3. `sync` covers the writes that preceded its start. If a power cut interrupts it, they survive or not at
+   random. `replace` is atomic; if its process dies first, it may or may not have happened.
+4. A disk can be slow, read-only, full or failing. On a full disk, an append writes a part and fails, and
+   `replace` fails. On a failing disk, `sync` fails, and so does `replace`, which leaves the file either
+   unchanged, or replaced but not durably. A failed sync drops the writes that it should have persisted: they
+   stay readable, but later syncs do not persist them. (Rebello et al., Can Applications Recover from fsync
+   Failures?, USENIX ATC 2020.)
+5. Durable data is corrupted only on request. Bit rot flips one bit. A misdirected write moves one sector over
+   another, and leaves zeros in its place. (Bairavasundaram et al., An Analysis of Data Corruption in the
+   Storage Stack, FAST 2008.)
 
-Errors are OSErrors with the errno of the cause and the file's name, as from a real disk.
+Errors are OSErrors with an errno and the file's name, as from a real disk.
 
-`on_step` is told at every step of writing, so that a nemesis can cut the power exactly there.
+`on_step` is called at every step of persisting a write, so that a nemesis can cut the power exactly there.
 """
 
 from __future__ import annotations
@@ -40,21 +40,21 @@ from splitbrain.harness.worlds.sim.randomness import Stream
 MILLISECOND = 1_000_000
 
 SYNC_NS = 1 * MILLISECOND
-"""What a flush takes on an ordinary disk."""
+"""The duration of a sync on a healthy disk."""
 
 SECTOR_BYTES = 512
-"""What a disk writes as a whole or not at all."""
+"""The unit that a disk writes atomically."""
 
 TAIL_BYTES = 8 * SECTOR_BYTES
-"""At a file's end, what is never misdirected: a log cannot tell it from a write that a power cut has torn."""
+"""The end of a file that is never misdirected, because a log could not distinguish that from a torn write."""
 
 SLOW = Shape(late=0.5, delay_ms_max=400.0)
-"""How the syncs of a slow disk are."""
+"""The delay distribution of syncs on a slow disk."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Change:
-    """What was done to a file, and with what."""
+    """One modification of a file."""
 
     kind: Literal["append", "replace", "truncate", "remove"]
     data: bytes = b""
@@ -63,29 +63,29 @@ class _Change:
 
 @dataclass
 class _File:
-    """What is under one name."""
+    """The visible and the durable state of one file."""
 
     content: bytearray | None = None
-    """As processes see it; None if they see no file."""
+    """The contents that processes see, or None if they see no file."""
     safe: bytearray | None = None
-    """As it is on the disk in any case."""
+    """The durable contents, or None if the file does not durably exist."""
     changes: list[_Change] = field(default_factory=list)
-    """What makes the one of the other, in order."""
+    """The unsynced changes that turn `safe` into `content`, in order."""
     synced: int = 0
-    """How many changes were made safe so far."""
+    """The number of changes that have become durable so far."""
 
     def do(self, change: _Change) -> None:
         self.content = _changed(self.content, change)
         self.changes.append(change)
 
     def show_what_is_safe(self) -> None:
-        """Processes see what became of it, and what they have written since."""
+        """Rebuild the visible contents from the durable contents and the unsynced changes."""
         self.content = None if self.safe is None else bytearray(self.safe)
         for change in self.changes:
             self.content = _changed(self.content, change)
 
     def make_safe(self, upto: int) -> None:
-        """All changes up to the one of this number."""
+        """Make the file's first `upto` changes durable, counted from its creation."""
         count = max(0, upto - self.synced)
         for change in self.changes[:count]:
             self.safe = _changed(self.safe, change)
@@ -94,12 +94,13 @@ class _File:
 
 
 class Disk:
-    """One node's disk. It outlives the node's processes; `of` gives one of them its port."""
+    """One node's disk, which outlives the node's processes. `of` returns the disk port for a process."""
 
     def __init__(self, node: str, loop: SimulatedLoop, seed: int, departures: Departures) -> None:
         self.condition: DiskCondition = "ordinary"
         self.on_step: Callable[[CrashStep, str, bytes], None] | None = None
-        """Told of a step, the file, and what of it is or was not safe."""
+        """A callback for each step of a sync or replace, with the file's name and the bytes being
+        persisted."""
         self._loop = loop
         self._departures = departures
         self._chance = Stream(seed, f"{node} disk")
@@ -108,7 +109,7 @@ class Disk:
         self._syncs = 0
         self._files: dict[str, _File] = {}
         self._replacing: dict[str, _Change] = {}
-        """What is about to be a file's content, and may be already."""
+        """The replacements in progress, by file name. Each may or may not have taken effect."""
 
     def of(self, process: Process) -> ProcessDisk:
         return ProcessDisk(self, process)
@@ -196,7 +197,8 @@ class Disk:
         await asyncio.sleep(duration_ns / 1e9)
 
     def _drop(self, file: _File, count: int) -> None:
-        """Of what was appended, the disk will never have but some sectors."""
+        """Zero random sectors in the durable version of the first `count` unsynced changes, after a failed
+        sync."""
         offset = 0 if file.safe is None else len(file.safe)
         for number, change in enumerate(file.changes[: max(0, count)]):
             if change.kind == "append":
@@ -206,22 +208,23 @@ class Disk:
     # --- What a nemesis does
 
     def process_died(self) -> None:
-        """What it was replacing is as it was, or new, though not safely. What it wrote is the kernel's."""
+        """Finish or abandon each interrupted `replace` at random, without syncing it. Other writes are
+        kept."""
         for name, change in self._replacing.items():
             if self._draw(2):
                 self._files.setdefault(name, _File()).do(change)
         self._replacing.clear()
 
     def wipe(self) -> None:
-        """Another disk takes its place. The processes must be dead."""
+        """Delete all files, as if the disk was replaced. The node's process must be dead."""
         self._files.clear()
 
     def exchange(self, other: Disk) -> None:
-        """Each has what the other had. The processes must be dead."""
+        """Swap all files with another disk. The processes of both nodes must be dead."""
         self._files, other._files = other._files, self._files
 
     def cut_power(self) -> None:
-        """Lose what was not synced, as chance has it. The processes must be dead."""
+        """Discard a random part of the unsynced changes. The node's process must be dead."""
         for name, change in self._replacing.items():
             self._files.setdefault(name, _File()).do(change)
         self._replacing.clear()
@@ -233,7 +236,8 @@ class Disk:
                 self._files[name] = _File(left, bytearray(left))
 
     def rot(self, name: str) -> int | None:
-        """Change one bit of what is safe; returns in which byte, or None if there is nothing."""
+        """Flip one bit of the file's durable contents. Return the byte's offset, or None if there are
+        none."""
         file = self._files.get(name)
         if file is None or not file.safe:
             return None
@@ -243,9 +247,9 @@ class Disk:
         return at
 
     def misdirect(self, name: str) -> tuple[int, int] | None:
-        """Move a sector of what is safe to where another was; returns from and to which byte.
+        """Move one durable sector of the file over another, and return the source and target offsets.
 
-        None if the file is too short for that.
+        Returns None if the file is too short.
         """
         file = self._files.get(name)
         sectors = 0 if file is None or file.safe is None else (len(file.safe) - TAIL_BYTES) // SECTOR_BYTES
@@ -260,7 +264,7 @@ class Disk:
         return source_at, target_at
 
     def _left(self, file: _File) -> bytearray | None:
-        """The file after a power cut."""
+        """Draw the contents that the file has after a power cut, or None if it is gone."""
         survivors = self._draw(len(file.changes) + 1)
         left = file.safe
         for change in file.changes[:survivors]:
@@ -278,7 +282,7 @@ class Disk:
         return self._with_holes(data, offset)
 
     def _with_holes(self, data: bytes, offset: int) -> bytes:
-        """As long as it should be, but some sectors were not written."""
+        """Return `data`, written at `offset`, with random sectors zeroed."""
         left = bytearray(data)
         begin = 0
         while begin < len(data):
@@ -289,7 +293,8 @@ class Disk:
         return bytes(left)
 
     def _draw(self, limit: int) -> int:
-        """By the moment, so that what was drawn at another one makes no difference."""
+        """Draw an integer below `limit`. It is keyed by the current instant, so earlier draws do not affect
+        it."""
         moment, draws = self._moment
         draws = draws + 1 if moment == self._loop.now_ns else 0
         self._moment = (self._loop.now_ns, draws)
@@ -297,7 +302,7 @@ class Disk:
 
 
 def _changed(content: bytearray | None, change: _Change) -> bytearray | None:
-    """What a change makes of a file. Takes what it is given to pieces."""
+    """Return the file's contents after a change. May modify `content` in place."""
     if change.kind == "remove":
         return None
     if change.kind == "replace":
@@ -325,7 +330,7 @@ def _error(number: int, name: str) -> OSError:
 
 
 class ProcessDisk:
-    """The disk port of one process: what the process does after its death changes nothing."""
+    """The disk port of one process. After the process has died, its writes have no effect."""
 
     def __init__(self, disk: Disk, process: Process) -> None:
         self._disk = disk

@@ -1,8 +1,8 @@
-"""asyncio's own ways to the network, which lead simulated processes to the simulated one.
+"""Implements asyncio's networking methods on top of the simulated network.
 
-So a program that uses `asyncio.start_server`, `asyncio.open_connection` or the loop's methods below them runs
-as it is. Hosts are addresses in dotted form, names of nodes, or localhost. What the simulated network has not
-(TLS, sockets of one's own, threads, pipes, children) is refused by name, never ignored.
+A program that uses `asyncio.start_server`, `asyncio.open_connection` or the underlying loop methods therefore
+runs unmodified. A host is a dotted address, a node name, or localhost. Features that are not simulated (TLS,
+raw sockets, threads, pipes, subprocesses) raise an error that names them; they are never ignored.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ if TYPE_CHECKING:
 _CHANGES_NOTHING = frozenset(
     {"backlog", "family", "flags", "keep_alive", "proto", "reuse_address", "reuse_port", "start_serving"}
 )
-"""Options that make no difference here."""
+"""The options that are accepted because they make no difference in a simulation."""
 
 
 class Endpoints(asyncio.BaseEventLoop):
-    """The part of an event loop that makes connections, servers and datagram endpoints."""
+    """The part of the simulated event loop that creates connections, servers and datagram endpoints."""
 
     def refuse(self, call: str, use: str) -> NotSimulated:
-        """The exception to raise when somebody calls what there is not, who should use something else."""
+        """Return the error for a `call` that is not simulated. `use` names the alternative."""
         raise NotImplementedError
 
     async def create_connection(  # type: ignore[override]
@@ -82,7 +82,8 @@ class Endpoints(asyncio.BaseEventLoop):
         return [(socket.AF_INET, kind, proto, "", (network.resolve(name), int(port or 0)))]
 
     def _network(self, call: str, options: dict[str, Any]) -> ProcessNetwork:
-        """The network of the process whose code is running."""
+        """Return the calling process's network port. Raises NotSimulated for the harness or an unsupported
+        option."""
         process = current_process()
         if process is None or process.network is None:
             raise self.refuse(call, "Cluster.connect, from outside of the processes")
@@ -93,7 +94,7 @@ class Endpoints(asyncio.BaseEventLoop):
 
 
 def _own(network: ProcessNetwork, host: str | None) -> str:
-    """The address to bind to."""
+    """Resolve the address to bind to. An empty host means all interfaces."""
     return "0.0.0.0" if host in (None, "", "::") else network.resolve(host)
 
 
@@ -109,7 +110,7 @@ _REFUSED = {
     "tasks: there are no threads": ("run_in_executor",),
     "asyncio's own tasks": ("set_task_factory",),
 }  # fmt: skip
-"""What there is not in a simulation, by what to use instead."""
+"""The loop methods that are not simulated, keyed by the alternative that the error suggests."""
 
 
 def _refusing(name: str, use: str) -> Callable[..., NoReturn]:
@@ -125,7 +126,7 @@ for _use, _names in _REFUSED.items():
 
 
 class Server(asyncio.AbstractServer):
-    """What `create_server` returns: a listener, as asyncio shows one."""
+    """The asyncio server that `create_server` returns, which wraps a simulated listener."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, listener: Listener) -> None:
         self._loop = loop
@@ -139,13 +140,13 @@ class Server(asyncio.AbstractServer):
         return self._listener is not None
 
     def close(self) -> None:
-        """Accept no more; streams that are open live on."""
+        """Stop accepting connections. Established connections stay open."""
         if self._listener is not None:
             self._listener.close()
             self._listener = None
 
     async def start_serving(self) -> None:
-        """It does from the beginning."""
+        """Do nothing: the server accepts connections from its creation."""
 
     async def serve_forever(self) -> None:
         if self._listener is None:
@@ -156,11 +157,11 @@ class Server(asyncio.AbstractServer):
             self.close()
 
     async def wait_closed(self) -> None:
-        """Closing takes no time."""
+        """Return at once, because `close` is immediate."""
 
 
 class Bound:
-    """A bound socket, of which one can learn the address."""
+    """A stand-in for a listening socket in `Server.sockets`. It supports only `getsockname`."""
 
     family = socket.AF_INET
 
@@ -172,10 +173,10 @@ class Bound:
 
 
 def no_such_host(name: str) -> OSError:
-    """What resolving an unknown name raises."""
+    """Return the error for resolving an unknown host name."""
     return socket.gaierror(socket.EAI_NONAME, f"{name}: Name or service not known")
 
 
 def no_route(address: str) -> OSError:
-    """What sending to an address that nobody has raises."""
+    """Return the error for sending to an address that no host has."""
     return OSError(errno.EHOSTUNREACH, f"{address}: No route to host")

@@ -1,4 +1,4 @@
-"""Machines on a network, and what is between them."""
+"""The hosts of the simulated network, and the directed wires between them."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ if TYPE_CHECKING:
 MILLISECOND = 1_000_000
 
 EPHEMERAL_PORTS = (32768, 60999)
-"""Those that a host picks by itself (Linux's ip_local_port_range)."""
+"""The range from which a host assigns ephemeral ports (Linux's ip_local_port_range)."""
 
 ANY_ADDRESS = "0.0.0.0"
 LOCAL_ADDRESS = "127.0.0.1"
 
 
 class Host:
-    """A machine: whether it is on, and what is open on it."""
+    """A simulated machine: its power state and its open sockets."""
 
     def __init__(self, name: str, address: str, number: int) -> None:
         self.name = name
@@ -31,11 +31,11 @@ class Host:
         self.sockets: dict[int, DatagramSocket] = {}
         self.ends: dict[End, None] = {}
         self.wires: dict[Host, Wire] = {}
-        """By target, of those that were used so far."""
+        """The outgoing wires by target host. Each is created on first use."""
         self._last_port = EPHEMERAL_PORTS[1]
 
     def ephemeral_port(self) -> int:
-        """One that nobody listens on."""
+        """Return the next ephemeral port that is not bound."""
         low, high = EPHEMERAL_PORTS
         while True:
             self._last_port = self._last_port + 1 if self._last_port < high else low
@@ -43,12 +43,12 @@ class Host:
                 return self._last_port
 
     def listener(self, address: str, port: int) -> Listener | None:
-        """Who takes streams that were opened to this address of the host's."""
+        """Return the listener that accepts connections to this address and port, if any."""
         found = self.listeners.get(port)
         return found if found is not None and _takes(found.address[0], address) else None
 
     def socket(self, address: str, port: int) -> DatagramSocket | None:
-        """Who takes datagrams that were sent to this address of the host's."""
+        """Return the socket that receives datagrams for this address and port, if any."""
         found = self.sockets.get(port)
         return found if found is not None and _takes(found.address[0], address) else None
 
@@ -58,7 +58,7 @@ def _takes(bound: str, address: str) -> bool:
 
 
 class Wire:
-    """One direction between two hosts."""
+    """One direction of the link between two hosts."""
 
     __slots__ = (
         "back", "cut", "cut_since_ns", "datagram_place", "datagrams", "latency_ns", "ordinary_latency_ns",
@@ -73,20 +73,20 @@ class Wire:
         self.cut_since_ns = 0
         self.shape = ORDINARY
         self.datagrams = 0
-        """How many were sent so far."""
+        """The number of datagrams sent so far."""
         self.segments = 0
         self.datagram_place = f"{source.name}>{target.name} datagram"
         self.segment_place = f"{source.name}>{target.name} stream"
         self.back = self
-        """The other direction."""
+        """The wire in the opposite direction."""
 
     def take_shape(self, shape: Shape) -> None:
-        """What is sent from now on goes so."""
+        """Apply `shape` to packets that are sent from now on."""
         self.shape = shape
         self.latency_ns = self.ordinary_latency_ns + round(shape.latency_ms * MILLISECOND)
 
     def passes(self) -> bool:
-        """Whether what is sent here arrives at present."""
+        """Return whether packets can arrive: the target is powered on, and the wire is not cut."""
         return self.target.up and not self.cut
 
     def passes_both_ways(self) -> bool:

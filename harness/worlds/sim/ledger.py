@@ -57,7 +57,7 @@ class Ledger:
         self._accounts: defaultdict[Hashable, _Account] = defaultdict(_Account)
 
     def note_request(self, change: Hashable) -> None:
-        """Note a request. Call it in the context of the connection that the request came from."""
+        """Record a request. Call this in the context of the connection that the request came from."""
         account = self._accounts[change]
         account.requests += 1
         if (attempt := ATTEMPT.get()) is not None:
@@ -65,11 +65,11 @@ class Ledger:
             attempt.on_fail.append(partial(self._check, account))
 
     def note_own_request(self, change: Hashable) -> None:
-        """Note a request that the system makes by itself."""
+        """Record a request that the system makes by itself, on behalf of no client operation."""
         self._accounts[change].requests += 1
 
     def note_effect(self, change: Hashable, effect: Hashable, description: str) -> None:
-        """Note that a change was applied. `effect` is equal on all nodes that apply the same request."""
+        """Record that a change was applied. `effect` is equal on all nodes that apply the same request."""
         account = self._accounts.get(change)
         if account is not None and effect not in account.effects:
             account.effects[effect] = description

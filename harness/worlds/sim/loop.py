@@ -1,23 +1,25 @@
-"""An asyncio event loop in virtual time, on which many processes live and die.
+"""An asyncio event loop in virtual time, which runs many simulated processes.
 
 Rules
 -----
-1. Time is an integer of nanoseconds, and passes only when nothing is left to do at the present moment: the
-   loop then jumps to the next timer. Timers of one moment fire in the order in which they were set.
-2. Nothing to do and nothing set is a `Deadlock`, which says who waits for what; a moment that never ends is
-   a `Livelock`.
-3. Every callback belongs to the process in whose context it was made, or to the harness. Those of a process
-   that is paused wait until it is resumed; those of a dead one never run. Death is therefore no exception:
-   no `finally` and no flush, not even at the end of the simulation, as nothing runs in a machine that has
+1. Time is an integer number of nanoseconds. It advances only when no callback is ready, by jumping to the
+   next timer. Timers for the same instant fire in the order in which they were set.
+2. Having no ready callback and no timer raises `Deadlock`, which lists the waiting tasks. An instant that
+   never ends raises `Livelock`.
+3. Every callback belongs to the process in whose context it was created, or to the harness. A paused
+   process's callbacks wait until it is resumed, and a dead process's never run. Death is therefore not an
+   exception: no `finally` clause or flush runs, even at the end of the simulation, just as on a machine that
    lost power.
-4. A process that ends itself (`sys.exit`, `os._exit`) ends itself, and not the simulation.
-5. Sets of tasks and futures keep one order in every run: their hash is a number, not their address.
-   (`asyncio.wait` and `TaskGroup` go through sets.)
-6. The garbage collector runs between callbacks, at fixed numbers of them, lest it decides when finalizers do.
-7. There are no threads, sockets, subprocesses or signals here: what asks for one gets an error that says so.
-8. The loop is everybody's: a process cannot stop it, and an exception handler that it sets is its own.
+4. `sys.exit` and `os._exit` end the calling process, not the simulation.
+5. Sets of tasks and futures have the same order in every run, because their hash is a sequence number instead
+   of an address. (`asyncio.wait` and `TaskGroup` iterate over sets.)
+6. The garbage collector runs only between callbacks, at fixed counts, so that finalizers run
+   deterministically.
+7. There are no threads, sockets, subprocesses or real signals. Requesting one raises an error that says so.
+8. All processes share the loop. A process cannot stop it, and an exception handler applies only to the
+   process that set it.
 
-A subclass of BaseEventLoop, so that tasks, futures, time-outs and transports are asyncio's own.
+The loop subclasses BaseEventLoop, so tasks, futures, timeouts and transports are asyncio's own.
 """
 
 from __future__ import annotations
@@ -56,65 +58,66 @@ from splitbrain.harness.worlds.sim.process import NotSimulated as NotSimulated
 _Result = TypeVar("_Result")
 
 LIVELOCK_CALLBACKS = 1_000_000
-"""So many callbacks in one moment of virtual time are no progress."""
+"""The number of callbacks within one instant that counts as a livelock."""
 
 LOOK_CALLBACKS = 100_000
-"""After every so many the collector runs, and the loop looks whether there is progress."""
+"""The number of callbacks between two garbage collections, each of which also checks for a livelock."""
 
 ENDING_SECONDS = 60.0
-"""So much of virtual time the harness's tasks have to end when they are cancelled at the end."""
+"""The virtual time that the harness's tasks get to finish after they are cancelled at shutdown."""
 
 _TIMERS_KEPT = 1000
-"""Cancelled timers are dropped once so many more are set than were left the last time."""
+"""The slack by which the timer heap may exceed twice its last compacted size before it is compacted again."""
 
 _HERE, _LIBRARY = Path(__file__).parent, Path(asyncio.__file__).parents[1]
 
 _all_tasks = asyncio.all_tasks
-"""Everybody's, whoever is running. (`fences` replaces it.)"""
+"""The real `asyncio.all_tasks`. The sandbox replaces it with one that returns only the caller's tasks."""
 
 _TRACE_FACTOR = 0x9E3779B97F4A7C15
 _TRACE_MASK = (1 << 64) - 1
 
 
 class Deadlock(WorldError):
-    """Nothing can ever happen again: the message says which tasks wait, and for what."""
+    """An error raised when no callback or timer is left. The message lists the waiting tasks."""
 
 
 class Livelock(WorldError):
-    """Callbacks go on for ever in one moment of virtual time: the message says which tasks there are."""
+    """An error raised when callbacks keep running without virtual time advancing. The message lists the
+    tasks."""
 
 
 class Callback(msgspec.Struct, eq=False):
-    """A callback and the process that it belongs to: to asyncio, a `TimerHandle`."""
+    """A scheduled callback and the process that owns it. It serves as asyncio's `TimerHandle`."""
 
     when_ns: int
-    """When it is due; when it was made, if it was made to run at once."""
+    """The time at which it is due. For `call_soon`, the time at which it was created."""
     function: Callable[..., object] | None
-    """None if it is cancelled."""
+    """The function to call, or None after `cancel`."""
     args: tuple[Any, ...]
     context: contextvars.Context
     process: Process | None
 
     def cancel(self) -> None:
-        """It stays where it is until its time comes, and is then passed over."""
+        """Cancel the callback. It stays in its queue, and is skipped when it is due."""
         self.function, self.args = None, ()
 
     def cancelled(self) -> bool:
         return self.function is None
 
     def when(self) -> float:
-        """As `loop.time()`."""
+        """Return the due time in seconds, on the scale of `loop.time()`."""
         return self.when_ns / 1e9
 
 
 class Task(asyncio.Task[_Result]):
-    """A task with a number, which is its hash, and the process that it belongs to."""
+    """A task that knows its process, and has a deterministic hash."""
 
     def __init__(self, coro: Any, *, loop: SimulatedLoop, name: str | None = None, **options: Any) -> None:
         self.number = loop.next_number()
         context = options.get("context")
         self.process = current_process() if context is None else context.get(CURRENT)
-        # asyncio's default name is a number that counts through the whole life of the interpreter.
+        # asyncio's default name counts all tasks of the interpreter, so it would differ between runs.
         super().__init__(coro, loop=loop, name=name or f"task {self.number}", **options)
 
     def __hash__(self) -> int:
@@ -122,7 +125,8 @@ class Task(asyncio.Task[_Result]):
 
 
 class Future(asyncio.Future[_Result]):
-    """A future whose hash is a number. (It gets one when it is first asked for it: few ever are.)"""
+    """A future with a deterministic hash. It is assigned on first use, because few futures are ever
+    hashed."""
 
     _number = 0
 
@@ -135,25 +139,25 @@ class Future(asyncio.Future[_Result]):
 
 
 class SimulatedLoop(Endpoints):
-    """The loop of one simulation. `run` is the way to use it."""
+    """The event loop of one simulation. Start it with `run`."""
 
     def __init__(self) -> None:
         super().__init__()
         self.now_ns = 0
         self.running: Process | None = None
-        """Whose callback is running."""
+        """The process whose callback is running, or None for the harness."""
         self.trace = 0
-        """A hash of which process ran when, so far: equal traces mean equal runs."""
+        """A running hash of which process ran at which time. Equal traces indicate equal runs."""
         self.callbacks = 0
-        """How many have run."""
+        """The number of callbacks that have run."""
         self.on_error: Callable[[Process | None, Details], None] | None = None
-        """Told of exceptions that nobody handles; without it they go to the log."""
+        """The callback for unhandled exceptions. Without one, they are logged."""
         self._queue: list[tuple[int, int, Callback]] = []
         self._when_idle: deque[Callable[[], object]] = deque()
         self._compact_at = _TIMERS_KEPT
         self._numbers = 0
         self._moment_began = 0
-        """How many callbacks had run when this moment began."""
+        """The value of `callbacks` at the start of the current instant."""
         self._look_at = LOOK_CALLBACKS
         self._failure: BaseException | None = None
         self._dead: list[Any] = []
@@ -165,9 +169,10 @@ class SimulatedLoop(Endpoints):
     # --- Running
 
     def run(self, main: Coroutine[Any, Any, _Result]) -> _Result:
-        """Run to the end of `main`, cancel what is left of the harness's, bury the rest, close.
+        """Run `main` to completion, cancel the harness's other tasks, discard all processes, and close the
+        loop.
 
-        Raises Deadlock, Livelock, or what `main` or a `fail` raised.
+        Raises Deadlock, Livelock, an exception of `main`, or the error that was passed to `fail`.
         """
         asyncio.set_event_loop(self)
         with collector_off():
@@ -183,20 +188,21 @@ class SimulatedLoop(Endpoints):
                     self.close()
 
     def asking(self) -> Process | None:
-        """Whose callback is running, if it is what calls this.
+        """Return the simulated process that the calling code belongs to, or None for the harness.
 
-        Other threads are the harness's: a checker that was given up and goes on, or a progress bar.
+        Other threads, such as a progress bar or an abandoned checker, always belong to the harness.
         """
         return self.running if self._thread_id == threading.get_ident() else None  # type: ignore[attr-defined]
 
     def fail(self, error: BaseException) -> None:
-        """Have `run` raise this, after the present callback."""
+        """Make `run` raise `error` after the current callback."""
         if self._failure is None:
             self._failure = error
             self._stopping = True
 
     def refuse(self, call: str, use: str) -> NotSimulated:
-        """The exception for whoever runs, which ends the simulation whatever a process makes of it."""
+        """Return the error for a call that is not simulated. If a process made the call, also fail the
+        simulation."""
         where = caller(sys._getframe(1))
         if self.running is None:
             return NotSimulated(f"{call} at {where}: in a simulation, use {use}")
@@ -206,7 +212,7 @@ class SimulatedLoop(Endpoints):
 
     @contextmanager
     def outside(self) -> Iterator[None]:
-        """What is called now is the harness's doing, though a process's callback is running."""
+        """Attribute the code in the block to the harness, even though a process's callback is running."""
         process, self.running = self.running, None
         try:
             yield
@@ -214,7 +220,7 @@ class SimulatedLoop(Endpoints):
             self.running = process
 
     def _run_once(self) -> None:
-        """Everything, until `stop`. (There is nothing to poll for between rounds, so there are no rounds.)"""
+        """Run callbacks until `stop`. There is no I/O to poll for, so one iteration covers the whole run."""
         ready = self._ready  # type: ignore[attr-defined]
         while not self._stopping:
             if not ready:
@@ -248,7 +254,7 @@ class SimulatedLoop(Endpoints):
             raise failure
 
     def _advance(self, ready: Any) -> None:
-        """Jump to the next moment at which something is due."""
+        """Run the next idle callback, or else advance time to the next timers and make them ready."""
         if self._when_idle:
             self.call_soon(self._when_idle.popleft(), context=harness_context())
             return
@@ -266,14 +272,14 @@ class SimulatedLoop(Endpoints):
         raise Deadlock(f"nothing is left to do at {self.now_ns / 1e9:.9f} s:\n{self._waiting()}")
 
     def _look(self) -> None:
-        """Every now and then."""
+        """Check for a livelock, and collect garbage."""
         self._look_at = self.callbacks + LOOK_CALLBACKS
         if self.callbacks - self._moment_began >= LIVELOCK_CALLBACKS:
             raise Livelock(f"no end of callbacks at {self.now_ns / 1e9:.9f} s:\n{self._waiting()}")
         gc.collect()
 
     def _raised(self, callback: Callback, error: BaseException) -> None:
-        """A callback did not return."""
+        """Handle an exception that escaped from a callback."""
         if isinstance(error, KeyboardInterrupt):
             self.running = None
             raise error
@@ -297,9 +303,9 @@ class SimulatedLoop(Endpoints):
         if isinstance(error, NotSimulated):
             self.fail(error)
         elif process is not None and not process.alive:
-            pass  # the dead complain of nothing
+            pass  # errors of dead processes are ignored
         elif self._over and not isinstance(task, Task):
-            pass  # nor does what is collected now, and may have been theirs
+            pass  # a future that is collected at shutdown may have belonged to a dead process
         elif process is not None and process.exception_handler is not None:
             self._handled_by(process, process.exception_handler, context)
         elif self.on_error is not None:
@@ -308,7 +314,7 @@ class SimulatedLoop(Endpoints):
             self.default_exception_handler(context)
 
     def _handled_by(self, process: Process, handler: Handler, context: Details) -> None:
-        """By the process's own handler, in its name."""
+        """Call the process's own exception handler, in the process's context."""
         before, self.running = self.running, process
         try:
             process.context.copy().run(handler, self, context)
@@ -333,7 +339,7 @@ class SimulatedLoop(Endpoints):
         return super().get_exception_handler() if process is None else process.exception_handler
 
     def default_exception_handler(self, context: Details) -> None:
-        """Also what a process's own handler passes on."""
+        """Report an unhandled exception, including one that a process's own handler delegates."""
         if self.running is not None and self.on_error is not None:
             self.on_error(self.running, context)
         else:
@@ -347,7 +353,7 @@ class SimulatedLoop(Endpoints):
     # --- Time
 
     def time(self) -> float:
-        """Seconds of virtual time."""
+        """Return the virtual time in seconds."""
         return self.now_ns / 1e9
 
     def call_soon(  # type: ignore[override]
@@ -360,10 +366,10 @@ class SimulatedLoop(Endpoints):
         return made
 
     call_soon_threadsafe = call_soon  # type: ignore[assignment]
-    """There is one thread: no other may be started while processes run."""
+    """The same as `call_soon`, because simulated processes cannot start threads."""
 
     def call_when_idle(self, callback: Callable[[], object]) -> None:
-        """Call the harness back when no other callback is ready, before time advances."""
+        """Run a callback of the harness when no other callback is ready, before time advances."""
         self._when_idle.append(callback)
 
     def call_later(  # type: ignore[override]
@@ -391,7 +397,7 @@ class SimulatedLoop(Endpoints):
         *args: Any,
         context: contextvars.Context | None = None,
     ) -> Callback:
-        """Call once the time has come, in a context (a process's own, to have it run there)."""
+        """Schedule a callback for the virtual time `when_ns`. `context` determines which process owns it."""
         if context is None:
             context = contextvars.copy_context()
         if when_ns < self.now_ns:
@@ -401,14 +407,15 @@ class SimulatedLoop(Endpoints):
         return made
 
     def set(self, callback: Callback) -> None:
-        """Call it at its time, which is not in the past."""
+        """Add a callback to the timer heap. Its due time must not be in the past."""
         self._numbers += 1
         heapq.heappush(self._queue, (callback.when_ns, self._numbers, callback))
         if len(self._queue) > self._compact_at:
             self._compact()
 
     def set_anew(self, callbacks: Iterable[Callback]) -> None:
-        """Their times have changed: they count as set now, in this order."""
+        """Requeue callbacks whose due times have changed. They count as newly scheduled, in the given
+        order."""
         anew = {id(callback): callback for callback in callbacks}
         self._queue = [entry for entry in self._queue if id(entry[2]) not in anew]
         heapq.heapify(self._queue)
@@ -416,7 +423,7 @@ class SimulatedLoop(Endpoints):
             self.set(callback)
 
     def timers(self) -> list[Callback]:
-        """All that are set, in the order in which they will fire."""
+        """Return the pending timers, in the order in which they will fire."""
         return [callback for _, _, callback in sorted(self._queue) if not callback.cancelled()]
 
     def _compact(self) -> None:
@@ -432,13 +439,13 @@ class SimulatedLoop(Endpoints):
         return self.create_task(main, context=process.context.copy())
 
     def kill(self, process: Process) -> None:
-        """Nothing of the process runs ever again."""
+        """Mark the process as dead, so that none of its callbacks runs again."""
         if not process.alive:
             return
         process.alive = process.runs = False
         process.observer = None
-        # Kept: what would be collected as garbage would run its `finally` clauses. (The backlog may hold the
-        # last references.)
+        # Keep its tasks alive, because collecting them would run their `finally` clauses. The backlog may
+        # hold the last references.
         self._dead += [task for task in self._tasks() if task.process is process]
         process.backlog.clear()
 
@@ -446,7 +453,7 @@ class SimulatedLoop(Endpoints):
         process.paused, process.runs = True, False
 
     def resume(self, process: Process) -> None:
-        """What has come due meanwhile runs now, in the order in which it did."""
+        """Resume a paused process. The callbacks that came due during the pause run now, in order."""
         process.paused, process.runs = False, process.alive
         self._ready.extend(process.backlog)  # type: ignore[attr-defined]
         process.backlog.clear()
@@ -470,17 +477,17 @@ class SimulatedLoop(Endpoints):
         return task
 
     def next_number(self) -> int:
-        """One that nothing else in this simulation has."""
+        """Return a sequence number that is unique in this simulation."""
         self._numbers += 1
         return self._numbers
 
     def _tasks(self) -> list[Task[Any]]:
-        """All that are not done, in the order in which they were made."""
+        """Return the unfinished tasks of all processes and the harness, in order of creation."""
         tasks = [task for task in _all_tasks(self) if isinstance(task, Task)]
         return sorted(tasks, key=lambda task: task.number)
 
     def _waiting(self) -> str:
-        """Who waits for what, for an error message."""
+        """Describe where each task is waiting, for an error message."""
         lines = []
         for task in self._tasks():
             owner = "harness" if task.process is None else task.process.name
@@ -490,10 +497,11 @@ class SimulatedLoop(Endpoints):
         return "\n".join(lines) or "  no task is left"
 
     def _asyncgen_firstiter_hook(self, generator: AsyncGenerator[Any, Any]) -> None:
-        """None is remembered: who is left at the end is not closed."""
+        """Do not track async generators, so that those left at shutdown are not closed."""
 
     def _asyncgen_finalizer_hook(self, generator: AsyncGenerator[Any, Any]) -> None:
-        """Nobody will go on with it, and it has not come to its end: whoever dropped it closes it."""
+        """Close an abandoned async generator in the context of the process that dropped it, unless that is
+        dead."""
         if self.running is not None and not self.running.alive:
             self._dead.append(generator)
         elif not self.is_closed():
@@ -504,7 +512,7 @@ class SimulatedLoop(Endpoints):
         self.create_task(generator.aclose())
 
     def _end_tasks(self) -> None:
-        """Cancel the harness's tasks, and let go of the dead without a word of theirs."""
+        """Cancel the harness's tasks, and discard the processes' tasks without running any of their code."""
         for process in {task.process: None for task in self._tasks() if task.process is not None}:
             self.kill(process)
         left = [task for task in self._tasks() if task.process is None]
@@ -526,7 +534,8 @@ class SimulatedLoop(Endpoints):
     def add_signal_handler(  # type: ignore[override]
         self, sig: int, callback: Callable[..., object], *args: Any
     ) -> None:
-        """Of a process: what `Cluster.stop` calls. Of the harness: the real signal."""
+        """Register a signal handler: a simulated one for a process (see `Cluster.stop`), a real one for the
+        harness."""
         process = current_process()
         if process is not None:
             context = contextvars.copy_context()
@@ -547,17 +556,18 @@ class SimulatedLoop(Endpoints):
         signal.signal(sig, self._harness_signals.pop(sig))
         return True
 
-    # --- What BaseEventLoop asks of its subclasses
+    # --- Abstract methods of BaseEventLoop
 
     def _process_events(self, event_list: Any) -> None:
-        """There are none."""
+        """Do nothing: there are no I/O events."""
 
     def _write_to_self(self) -> None:
-        """Nobody sleeps."""
+        """Do nothing: the loop never blocks, so it needs no wake-up."""
 
 
 def caller(frame: FrameType | None) -> str:
-    """The line that called into this package, if it was by way of Python's library: of who called that."""
+    """Return "file:line" of the nearest caller outside this package, skipping the standard library if
+    possible."""
     found = None
     while frame is not None:
         path = Path(frame.f_code.co_filename)
@@ -571,7 +581,7 @@ def caller(frame: FrameType | None) -> str:
 
 
 def _where(task: Task[Any]) -> str:
-    """The coroutines that a task is in, down to the one that waits."""
+    """Describe the task's chain of coroutines, from the outermost to the one that is waiting."""
     steps = []
     awaited: Any = task.get_coro()
     while awaited is not None:
@@ -588,10 +598,10 @@ def _where(task: Task[Any]) -> str:
 
 @contextmanager
 def collector_off() -> Iterator[None]:
-    """The collector runs when it is called. What there was before is not looked at again and again.
+    """Disable automatic garbage collection during the block, and freeze older objects so that it skips them.
 
-    That would go for the remains of earlier simulations, too: whoever runs many, and looks at each when it is
-    over, does both within this.
+    Garbage from earlier simulations would be frozen too. A caller that runs many simulations should therefore
+    run and inspect them all inside one block.
     """
     if not gc.isenabled():
         try:
@@ -600,7 +610,7 @@ def collector_off() -> Iterator[None]:
             gc.collect()
         return
     gc.disable()
-    # Not where somebody else has frozen his objects, as they would thaw with ours. (3.12 starts with a few.)
+    # Skip this if other code has frozen objects, which `unfreeze` would thaw too. (3.12 starts with a few.)
     freeze = gc.get_freeze_count() < 1000
     if freeze:
         gc.freeze()

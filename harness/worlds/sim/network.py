@@ -1,16 +1,17 @@
-"""A simulated network: datagrams and streams between hosts, as a process sees them through its sockets.
+"""The simulated network: UDP datagrams and TCP connections between hosts, as seen through a process's
+sockets.
 
 Rules
 -----
-1. A datagram arrives once, after its link's latency and what the link's shape adds to that, unless a
-   departure (`departures`) says otherwise, or the link is cut, its target off or nobody listening when it
-   arrives: then it is lost without a word. One that is too large is not sent, and its protocol is told.
-2. A stream's bytes arrive in order or not at all (`streams`). A connection attempt over a cut, or to a host
-   that is off, hangs, and is repeated at TCP's intervals.
-3. A host's kernel goes on while a process is paused: it accepts connections and takes in what arrives, of
-   datagrams no more than `RECEIVE_BUFFER_BYTES`.
+1. A datagram arrives once, after its link's latency plus the shape's, unless a departure (`departures`)
+   applies. It is silently lost if, on arrival, the link is cut, the target is off, or no socket is bound. An
+   oversized datagram is not sent, and its protocol gets an error.
+2. A connection's bytes arrive in order or not at all (`streams`). A connection attempt across a cut, or to a
+   host that is off, hangs and is retried at TCP's intervals.
+3. A host's kernel keeps running while a process is paused. It accepts connections and buffers incoming data,
+   datagrams up to `RECEIVE_BUFFER_BYTES`.
 4. Cuts are directed.
-5. Clients of the harness come over links of their own, which no fault touches.
+5. The harness's clients have their own links, which faults do not affect.
 """
 
 from __future__ import annotations
@@ -37,31 +38,32 @@ MILLISECOND = 1_000_000
 SECOND = 1_000_000_000
 
 LATENCY_NS = (200 * MICROSECOND, 1000 * MICROSECOND)
-"""Between two hosts; each directed link has its own, for ever."""
+"""The range of the latency between two nodes. Each directed link draws its own, once."""
 LOCAL_LATENCY_NS = 30 * MICROSECOND
 CLIENT_LATENCY_NS = 100 * MICROSECOND
 
 CONNECT_TRIES_NS = (0, 1 * SECOND, 3 * SECOND, 7 * SECOND, 15 * SECOND, 31 * SECOND, 63 * SECOND)
-"""When a connection is attempted (Linux: tcp_syn_retries = 6),"""
+"""The times at which a connection attempt sends a SYN (Linux: tcp_syn_retries = 6)."""
 CONNECT_NS_MAX = 127 * SECOND
-"""and when the last attempt has failed."""
+"""The time after which a connection attempt times out."""
 
 DATAGRAM_BYTES_MAX = 65_507
-"""What a datagram can carry: 64 KiB, but for the headers."""
+"""The largest UDP payload: 64 KiB minus the headers."""
 
 RECEIVE_BUFFER_BYTES = 2 * 1024 * 1024
-"""Of a datagram socket: what does not fit, while its process is paused, is lost."""
+"""The receive buffer of a datagram socket. Datagrams that overflow it, while the process is paused, are
+lost."""
 
 
 class Network:
-    """All hosts, links and what is under way on them."""
+    """All simulated hosts and the wires between them, with their cuts and shapes."""
 
     def __init__(self, loop: SimulatedLoop, seed: int, departures: Departures) -> None:
         self.loop = loop
         self.departures = departures
         self.hosts: dict[str, Host] = {}
         self.outside = Host("harness", "10.0.255.254", 0)
-        """Where the harness's clients are."""
+        """The host of the harness's clients."""
         self._by_address: dict[str, Host] = {self.outside.address: self.outside}
         self._latencies = Stream(seed, "latency")
         self._cut: frozenset[Link] = frozenset()
@@ -72,7 +74,7 @@ class Network:
         self._by_address[host.address] = host
 
     def wire(self, source: Host, target: Host) -> Wire:
-        """From one host to another, or to itself."""
+        """Return the wire from `source` to `target`, which may be the same host. Creates it on first use."""
         wire = source.wires.get(target)
         if wire is None:
             wire = self._new_wire(source, target)
@@ -82,7 +84,7 @@ class Network:
         return wire
 
     def wires(self) -> list[Wire]:
-        """All that were used so far."""
+        """Return all wires that have been used so far."""
         return [wire for host in (*self.hosts.values(), self.outside) for wire in host.wires.values()]
 
     def _new_wire(self, source: Host, target: Host) -> Wire:
@@ -103,7 +105,7 @@ class Network:
     # --- Faults
 
     def cut(self, links: Iterable[Link]) -> None:
-        """Exactly these links are cut from now on."""
+        """Cut the given links, and heal all others."""
         self._cut = frozenset(links)
         for source in self.hosts.values():
             for target, wire in source.wires.items():
@@ -116,14 +118,14 @@ class Network:
                             end.peer.ask()
 
     def shape(self, shapes: Mapping[Link, Shape]) -> None:
-        """These links are shaped so from now on, and no others."""
+        """Apply the given shapes, and unshape all other links."""
         self._shapes = dict(shapes)
         for source in self.hosts.values():
             for target, wire in source.wires.items():
                 wire.take_shape(self._shapes.get((source.name, target.name), ORDINARY))
 
     def probe(self, link: Link, count: int) -> int:
-        """Return how many of so many datagrams would cross the link, on average.
+        """Return how many of `count` datagrams would cross the link, on average.
 
         Nothing is sent: that would renumber the link's datagrams, and with them a scenario's departures.
         """
@@ -133,7 +135,7 @@ class Network:
         return int(count * (1 - shape.lost)) if passes else 0
 
     def reset(self, links: Collection[Link]) -> int:
-        """Reset the streams that stand between these hosts; how many there were."""
+        """Reset the connections between the given pairs of hosts, and return their number."""
         pairs = {frozenset(link) for link in links}
         ends = [
             end
@@ -146,7 +148,7 @@ class Network:
         return len(ends)
 
     def power_off(self, host: Host) -> None:
-        """The host stops dead: nothing more leaves it, and it forgets everything."""
+        """Turn the host off. It sends nothing more, and loses all its sockets."""
         host.up = False
         host.listeners.clear()
         host.sockets.clear()
@@ -154,7 +156,7 @@ class Network:
             end.vanish()
 
     def process_ended(self, host: Host, process: Process) -> None:
-        """The kernel closes what a process leaves behind."""
+        """Close the sockets of a process that has exited, as its kernel would."""
         for port, listener in list(host.listeners.items()):
             if listener.process is process:
                 del host.listeners[port]
@@ -165,10 +167,10 @@ class Network:
             if end.process is process:
                 end.orphan()
 
-    # --- What is under way
+    # --- Connecting
 
     def host_at(self, address: str, local: Host) -> Host:
-        """Whose address it is, as seen from a host. Raises OSError if there is none."""
+        """Return the host that has the address, as seen from `local`. Raises OSError if there is none."""
         host = self._by_address.get(address)
         if host is None:
             if address in (LOCAL_ADDRESS, ANY_ADDRESS):
@@ -179,7 +181,7 @@ class Network:
     async def connect(
         self, source: Host, factory: Callable[[], asyncio.BaseProtocol], address: Address
     ) -> tuple[End, asyncio.BaseProtocol]:
-        """Open a stream from a host, in the context of whoever calls."""
+        """Open a connection from `source`, owned by the calling process or the harness."""
         wire = self.wire(source, self.host_at(address[0], source))
         began_ns = self.loop.now_ns
         for try_ns in CONNECT_TRIES_NS:
@@ -194,7 +196,7 @@ class Network:
     async def _connected(
         self, wire: Wire, factory: Callable[[], asyncio.BaseProtocol], address: Address
     ) -> tuple[End, asyncio.BaseProtocol]:
-        """The request has come to the target's kernel."""
+        """Finish the handshake after the SYN has reached the target, or raise ConnectionRefusedError."""
         source, target = wire.source, wire.target
         listener = target.listener(*address)
         if listener is None:
@@ -209,11 +211,11 @@ class Network:
         listener.accept(theirs)
         try:
             await self._until(self.loop.now_ns + wire.back.latency_ns)
-            if ours.is_lost():  # again already
+            if ours.is_lost():  # reset during the handshake
                 raise ConnectionResetError(errno.ECONNRESET, _about("connect to", address, errno.ECONNRESET))
             protocol = factory()
             ours.begin(protocol)
-        except BaseException:  # given up, while the other side has it already
+        except BaseException:  # cancelled or failed after the peer had accepted
             ours.orphan()
             raise
         return ours, protocol
@@ -232,7 +234,8 @@ class ProcessNetwork:
         self._process = process
 
     def resolve(self, name: str | None) -> str:
-        """The address that a name or an address means. Raises OSError."""
+        """Return the address for a node name, "localhost" or a dotted address. Raises OSError for an unknown
+        name."""
         if name is None or name == "localhost":
             return LOCAL_ADDRESS
         host = self._network.hosts.get(name)
@@ -243,7 +246,8 @@ class ProcessNetwork:
         raise no_such_host(name)
 
     async def listen(self, factory: Callable[[], asyncio.Protocol], address: Address) -> Listener:
-        """Accept streams at an address; port 0 picks one. OSError if it is taken, or another host's."""
+        """Listen for connections. Port 0 picks a free port. Raises OSError if the address is in use or not
+        local."""
         await self._process.halt_if_dead()
         bound = self._bind(address, self._host.listeners)
         listener = Listener(self._network, self._host, self._process, factory, bound)
@@ -251,7 +255,7 @@ class ProcessNetwork:
         return listener
 
     async def connect(self, factory: Callable[[], asyncio.Protocol], address: Address) -> asyncio.Transport:
-        """Open a stream. OSError if refused or unreachable."""
+        """Open a connection. Raises OSError if it is refused or the address is unreachable."""
         await self._process.halt_if_dead()
         end, _ = await self._network.connect(self._host, factory, address)
         return end
@@ -262,7 +266,8 @@ class ProcessNetwork:
         address: Address,
         remote: Address | None = None,
     ) -> asyncio.DatagramTransport:
-        """Send and receive datagrams at an address; only to and from `remote`, if one is given."""
+        """Bind a datagram socket to `address`. With `remote`, it exchanges datagrams only with that
+        address."""
         await self._process.halt_if_dead()
         bound = self._bind(address, self._host.sockets)
         protocol = factory()
@@ -302,7 +307,7 @@ class Listener:
             del self._host.listeners[self.address[1]]
 
     def accept(self, end: End) -> None:
-        """The kernel has a connection: tell the process, once it runs."""
+        """Queue a new connection, which the process accepts as soon as it runs."""
         self._network.loop.call_soon(self._accepted, end, context=end.context)
 
     def _accepted(self, end: End) -> None:
@@ -340,7 +345,7 @@ class DatagramSocket(asyncio.DatagramTransport):
         host, port = self._remote or addr
         try:
             target = network.host_at(host, source)
-        except OSError:  # nobody there to take it
+        except OSError:  # no such host
             return
         loop, data = network.loop, bytes(data)
         if len(data) > DATAGRAM_BYTES_MAX:
@@ -367,7 +372,8 @@ class DatagramSocket(asyncio.DatagramTransport):
             socket.take(data, (local, self.address[1]))
 
     def take(self, data: bytes, source: Address) -> None:
-        """The kernel has a datagram for this socket."""
+        """Queue an incoming datagram for the process, unless it is from the wrong peer or the buffer is
+        full."""
         if self._remote not in (None, source) or self._waiting_bytes + len(data) > RECEIVE_BUFFER_BYTES:
             return
         self._waiting_bytes += len(data)
@@ -396,4 +402,4 @@ def _about(what: str, address: Address, number: int) -> str:
 
 
 _KERNEL = harness_context()
-"""Of no process: the network goes on whoever is paused."""
+"""The context of network events. It belongs to no process, so pauses do not delay them."""

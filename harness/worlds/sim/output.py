@@ -1,4 +1,4 @@
-"""What simulated processes say, by logging or printing, goes to their nodes' logs, and nowhere else."""
+"""Routes the printed and logged output of simulated processes to their nodes' logs."""
 
 from __future__ import annotations
 
@@ -19,7 +19,8 @@ from splitbrain.harness.worlds.sim.process import Process, harness_context
 
 @contextmanager
 def output(loop: SimulatedLoop) -> Iterator[None]:
-    """Tell apart what processes of the loop say and what the harness says."""
+    """Redirect the processes' stdout, stderr and logging during the block. The harness's output is
+    unaffected."""
     stdout, stderr = sys.stdout, sys.stderr
     sys.stdout, sys.stderr = _Printed(loop, stdout), _Printed(loop, stderr)
     root = logging.getLogger()
@@ -70,7 +71,7 @@ class LogFile:
 
 
 class Log(io.TextIOBase):
-    """A process's log as a file to print to."""
+    """A text file object that writes to a process's log."""
 
     def __init__(self, process: Process) -> None:
         self._process = process
@@ -81,7 +82,7 @@ class Log(io.TextIOBase):
 
 
 class _Printed:
-    """Standard output or errors: of a process, if one is running."""
+    """A replacement for stdout or stderr that diverts the output of a running process to its log."""
 
     def __init__(self, loop: SimulatedLoop, real: TextIO) -> None:
         self._loop = loop
@@ -103,7 +104,7 @@ class _Printed:
 
 
 class _Router(logging.Handler):
-    """Sends what a process logs to its node's log."""
+    """A logging handler that writes a process's records to its node's log."""
 
     def __init__(self, loop: SimulatedLoop) -> None:
         super().__init__(logging.INFO)
@@ -125,7 +126,7 @@ class _Router(logging.Handler):
 
 
 class _Outside(logging.Filter):
-    """Passes what no process says."""
+    """A logging filter that passes only the harness's records."""
 
     def __init__(self, loop: SimulatedLoop) -> None:
         super().__init__()

@@ -1,8 +1,8 @@
-"""The conformance suite's probe for the sim world: it answers the requests of `conformance.PROBE`.
+"""The conformance suite's probe for the sim world. It handles the same requests as `conformance.PROBE`.
 
     python -m splitbrain.harness.worlds.sim.probe [stubborn]
 
-It is also an example of a program that takes ports, and uses asyncio's own streams beside them.
+It is also an example of a program that uses both ports and asyncio's own streams.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from typing import Any
 from splitbrain.harness.worlds.sim.programs import Ports
 
 ARGV = (sys.executable, "-m", "splitbrain.harness.worlds.sim.probe")
-"""How it is started."""
+"""The command line that starts the probe."""
 
 CLIENTS, DATAGRAMS, STREAMS = 7000, 7001, 7002
 
@@ -32,7 +32,7 @@ def program(arguments: Sequence[str]) -> Probe:
 
 
 class Probe(asyncio.DatagramProtocol):
-    """One process."""
+    """The probe program for one simulated process."""
 
     def __init__(self, stubborn: bool, environment: dict[str, str]) -> None:
         self._stubborn = stubborn
@@ -72,7 +72,7 @@ class Probe(asyncio.DatagramProtocol):
             await asyncio.Event().wait()
         return 0
 
-    # --- What the harness asks for
+    # --- Requests from the harness
 
     async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while line := await reader.readline():
@@ -133,7 +133,7 @@ class Probe(asyncio.DatagramProtocol):
             times.append((self._ports.clock.monotonic_ns() - began) / 1e6)
         return times
 
-    # --- What other probes send
+    # --- Traffic from other probes
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._datagrams = transport

@@ -1,7 +1,7 @@
-"""A simulated process, as everything in the sim world knows it.
+"""The state of a simulated process.
 
-Whose code is running is a context variable: tasks and callbacks inherit it as asyncio's contexts are
-inherited, so that whatever a process sets in motion belongs to it.
+A context variable identifies the process whose code is running. Tasks and callbacks inherit their creator's
+context, so everything that a process starts belongs to it.
 """
 
 from __future__ import annotations
@@ -20,56 +20,58 @@ if TYPE_CHECKING:
 
 
 class NotSimulated(WorldError):
-    """A simulated process has asked the real machine for something: the message says what to use instead."""
+    """An error raised when a simulated process calls into the real machine. The message names an
+    alternative."""
 
 
 class Exited(BaseException):
-    """The process has ended itself in the middle of a call: unwinds what is left of its stack."""
+    """An exception that unwinds the stack of a process that has exited in the middle of a callback."""
 
 
 class Process:
-    """One process on a node: where callbacks belong, whether they run, and what it has been given."""
+    """A simulated process: its run state, its environment, and the context that its callbacks run in."""
 
     def __init__(self, name: str, number: int) -> None:
         self.name = name
         self.number = number
-        """Among all of a simulation: what it sees as its process id, and what the trace is made of."""
+        """The process id, which is unique in the simulation. It is also hashed into the loop's trace."""
         self.alive = True
         self.paused = False
         self.runs = True
-        """Alive, and not paused."""
+        """Whether the process is alive and not paused."""
         self.backlog: list[Callback] = []
-        """What would have run while it was paused."""
+        """The callbacks that came due while the process was paused."""
         self.observer: Callable[[], None] | None = None
-        """Called after each of its callbacks."""
+        """A function that is called after each of the process's callbacks."""
         self.signals: dict[int, Callable[[], object]] = {}
         self.exception_handler: Handler | None = None
-        """What it has set for what nobody handles."""
+        """The handler that the process has set with `loop.set_exception_handler`."""
         self.stopping = False
-        """Whether it was asked to end."""
+        """Whether the harness has asked the process to stop."""
         self.network: ProcessNetwork | None = None
-        """Where asyncio's own `create_connection` and the like lead."""
+        """The network port behind `loop.create_connection` and the related methods."""
         self.wall_ns: Callable[[], int] = lambda: 0
         self.monotonic_ns: Callable[[], int] = lambda: 0
-        """What its node's clock shows: its `time.time()` and `time.monotonic()`."""
+        """The node's monotonic clock. It backs `time.monotonic()`, as `wall_ns` backs `time.time()`."""
         self.random = Random(number)
-        """Its random port, and what it draws from the module `random` and the like."""
+        """The process's random port, which also backs the `random` module and `os.urandom`."""
         self.argv: list[str] = []
         self.environ: dict[str, str] = {}
         self.starting = False
-        """It has not come to its `asyncio.run` yet."""
+        """Whether the process is a script that has not yet reached `asyncio.run`."""
         self.home: str | None = None
-        """The folder with what the harness wrote for it, which it may read at any time."""
+        """The directory of the files that the harness wrote for the process. It may read them at any time."""
         self.log: Callable[[str], None] = lambda text: None
-        """Writes to its log."""
+        """A function that appends text to the node's log."""
         self.ended: Callable[[str], None] = lambda status: None
-        """Called when it ends itself, with its status in words."""
+        """A function that is called with the exit status, as text, when the process exits by itself."""
         self.context = contextvars.copy_context()
-        """The one to copy: a context can run one callback at a time."""
+        """The template for the process's contexts. Copy it, because a context can run only one callback at a
+        time."""
         self.context.run(CURRENT.set, self)
 
     def exit(self, code: object) -> None:
-        """End it, as `sys.exit(code)` does."""
+        """End the process, interpreting `code` as `sys.exit` does."""
         if code is None:
             code = 0
         elif not isinstance(code, int):
@@ -78,7 +80,8 @@ class Process:
         self.ended(f"exit status {code & 0xFF}")
 
     async def halt_if_dead(self) -> None:
-        """For the ports: who died in the middle of a callback of its own gets no further than this."""
+        """Block forever if the process is dead. Ports call this to stop a process that died within a
+        callback."""
         if not self.alive:
             await asyncio.get_running_loop().create_future()
 
@@ -87,21 +90,21 @@ class Process:
 
 
 CURRENT: contextvars.ContextVar[Process | None] = contextvars.ContextVar("process", default=None)
-"""Of a context: the process that it belongs to."""
+"""The process that the current context belongs to, or None for the harness."""
 
 
 def current_process() -> Process | None:
-    """The process in whose context this is called; None in the harness's."""
+    """Return the process that the current context belongs to, or None for the harness."""
     return CURRENT.get()
 
 
 def harness_context() -> contextvars.Context:
-    """A new context that belongs to no process."""
+    """Return a new context that belongs to no process."""
     return contextvars.Context()
 
 
 Details = dict[str, Any]
-"""What asyncio tells an exception handler."""
+"""The context dictionary that asyncio passes to an exception handler."""
 
 Handler = Callable[[asyncio.AbstractEventLoop, Details], object]
-"""An exception handler."""
+"""An asyncio exception handler."""

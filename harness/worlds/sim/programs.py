@@ -1,16 +1,16 @@
-"""What a simulated process runs: any asyncio program, by `python -m MODULE ...` or `python FILE.py ...`.
+"""Loads the programs of simulated processes: any asyncio program, as `python -m MODULE` or `python FILE.py`.
 
-A program as it is
-------------------
-A script is executed anew for every process, as `__main__`, up to its `asyncio.run(main)`; `main` is the
-process's life, and what it returns its exit code, if that is a number. Time, chance, streams and what it says
-are the simulation's (`fences`, `endpoints`, `output`). Rules:
+An unmodified script
+--------------------
+The script is executed anew for every process, as `__main__`, up to its `asyncio.run(main)`. The process lives
+as long as `main`, whose result is the exit code if it is an integer. Time, randomness, connections and output
+are simulated (`sandbox`, `endpoints`, `output`). Rules:
 
-1. It has one `asyncio.run(...)`, which ends as asyncio's does: the tasks that are left are cancelled, and
-   end. What comes after it is not run, though `finally` clauses around it are.
-2. Until then it may read files; afterwards it has none. What is to survive a crash needs the disk port.
-3. Modules that it imports are imported once, for all nodes and for all runs of the harness's process: their
-   global variables are everybody's, and what they draw while they are imported is the same for every seed.
+1. The script calls `asyncio.run(...)` once. As in asyncio, the remaining tasks are cancelled and awaited when
+   `main` ends. Code after the call does not run, but `finally` clauses around it do.
+2. It may read files only before that call. State that must survive a crash needs the disk port.
+3. Its imports happen once for all nodes and all runs in the harness's process. Their global variables are
+   therefore shared, and random numbers that are drawn during an import are the same for every seed.
 
 A program with ports
 --------------------
@@ -18,19 +18,19 @@ A module that defines
 
     def program(arguments: Sequence[str]) -> Program: ...
 
-is not executed as a script: `program` reads the command line and the environment (`os.environ` is the
-process's own while it is called) and returns a callable, and `await program(ports)` runs the process and
-returns its exit code. `program` is called outside of the process, so it may read files. What it returns may
-also have an attribute
+is not executed as a script. `program` reads the command line and the environment (`os.environ` is the
+process's own during the call), and returns a `Program`. Awaiting that with the ports runs the process and
+returns its exit code. `program` is called outside the process, so it may read files. The `Program` may also
+have a method
 
     def watch() -> Watch: ...
 
-called once for all such programs of a cluster: what is verified after every step of their processes. A watch
-that is `ledger.Audited` also has failed operations checked for effects.
+which is called once for all programs of that type in a cluster. The `Watch` checks invariants after every
+step of their processes. If it is `ledger.Audited`, failed operations are also checked for effects.
 
 `ports` has the attributes of `Ports`. The program uses asyncio for everything else.
 
-Of both kinds, an exception with an integer `code` ends the process with that exit code, any other as a crash.
+For both kinds, an uncaught exception with an integer `code` exits with that code. Any other is a crash.
 """
 
 from __future__ import annotations
@@ -58,65 +58,69 @@ from splitbrain.harness.worlds.sim.process import Process, current_process
 from splitbrain.harness.worlds.sim.sandbox import Started
 
 NOTHING_RUN_EXIT_CODE = 64
-"""Of a script that has no `asyncio.run` (sysexits.h: EX_USAGE)."""
+"""The exit code of a script that never calls `asyncio.run` (sysexits.h: EX_USAGE)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ports:
-    """Everything that a process may touch."""
+    """A simulated process's interfaces to the outside: its clock, disk, network and random generator."""
 
     clock: Clock
-    """`monotonic_ns()`, `wall_ns()`, `call_at(when_ns, callback)`, `await sleep(duration_ns)`."""
+    """The node's clock: `monotonic_ns()`, `wall_ns()`, `call_at(when_ns, callback)`, `await
+    sleep(duration_ns)`."""
     disk: ProcessDisk
-    """Of the node: `names()`, `read`, `append`, `truncate`, `remove`, `await sync`, `await replace`."""
+    """The node's disk: `names()`, `read`, `append`, `truncate`, `remove`, `await sync`, `await replace`."""
     network: ProcessNetwork
-    """`await listen(factory, address)`, `await connect(...)`, `await datagrams(...)`: asyncio's protocols."""
+    """The network, for asyncio protocols: `await listen(factory, address)`, `connect` and `datagrams`."""
     random: random.Random
 
 
 class Program(Protocol):
-    """A process, ready to run."""
+    """A program that is configured and ready to run as one simulated process."""
 
     async def __call__(self, ports: Any) -> int:
-        """Run to the end; returns the exit code."""
+        """Run the process on the given `Ports`, and return its exit code."""
         ...
 
 
 class Watch(Protocol):
-    """Looks into a cluster's processes after every step; raises an exception that says what is wrong."""
+    """An invariant checker that inspects a cluster's processes after every step, and raises on a
+    violation."""
 
     def started(self, node: str, program: Any) -> None:
-        """A process begins on the node. Nothing of it has run yet."""
+        """Register a new process on the node. Called before any of its code runs."""
         ...
 
     def stopped(self, node: str) -> None:
-        """The process is gone, however it ended."""
+        """Forget the node's process. Called after it has exited, for whatever reason."""
         ...
 
     def observe(self, node: str) -> None:
-        """One callback of the node's process has run."""
+        """Check the invariants after a callback of the node's process. Raise an exception if one is
+        violated."""
         ...
 
     def records(self, node: str, file: str, data: bytes) -> frozenset[str]:
-        """What kinds of record are in what the node is writing: the names that crash points go by."""
+        """Return the kinds of record in the `data` that the node is writing to `file`. Crash points match on
+        them."""
         ...
 
 
 @runtime_checkable
 class Telling(Protocol):
-    """A `Watch` that can also say what the processes did, step by step."""
+    """A `Watch` that can also record the protocol steps of the processes."""
 
     def tell(self, now: Callable[[], float]) -> None:
-        """Note it from now on. `now` is the time, in seconds."""
+        """Start recording steps. `now` returns the time in seconds."""
         ...
 
     def told(self) -> Sequence[Mapping[str, Any]]:
-        """The steps, with the fields of `harness.store.protocol_trace.Step`."""
+        """Return the recorded steps, each with the fields of `harness.store.protocol_trace.Step`."""
         ...
 
 
 class Script:
-    """A program as it is: a file that calls `asyncio.run`."""
+    """A `Program` that runs an unmodified script which calls `asyncio.run`."""
 
     def __init__(self, code: CodeType, package: str | None) -> None:
         self._code = code
@@ -140,13 +144,14 @@ class Script:
         return code if isinstance(code, int) else 0
 
     def _execute(self, process: Process) -> Coroutine[Any, Any, object] | None:
-        """Run the file as `python FILE` does, up to its `asyncio.run`; returns what that was called with."""
+        """Execute the file as `__main__` up to its `asyncio.run`, and return the coroutine that it passed, if
+        any."""
         module = ModuleType("__main__")
         module.__file__, module.__package__ = self._code.co_filename, self._package
         outer, sys.modules["__main__"] = sys.modules["__main__"], module
         process.starting = True
         try:
-            # `python -m` does not look beside the module, where a file may be named like one of the library.
+            # `python -m` does not add the module's directory, whose files could shadow the standard library.
             with _beside(Path(self._code.co_filename)) if self._package is None else nullcontext():
                 exec(self._code, module.__dict__)
         except Started as started:
@@ -158,7 +163,7 @@ class Script:
 
 
 async def _end_other_tasks() -> None:
-    """As `asyncio.run` does once `main` is over: cancel all that still run, and let them end."""
+    """Cancel the process's remaining tasks and wait for them, as `asyncio.run` does after `main`."""
     loop, others = asyncio.get_running_loop(), asyncio.all_tasks() - {asyncio.current_task()}
     for task in others:
         task.cancel()
@@ -170,7 +175,7 @@ async def _end_other_tasks() -> None:
 
 
 def started_by(argv: Sequence[str]) -> Callable[[], Program]:
-    """What makes the program that a command line starts. Raises SetupError."""
+    """Return a factory for the program that the command line `argv` would run. Raises SetupError."""
     if len(argv) >= 3 and argv[1] == "-m":
         name, path = _found(argv[2])
         package, arguments, module = name.rpartition(".")[0], argv[3:], partial(importlib.import_module, name)
@@ -183,7 +188,7 @@ def started_by(argv: Sequence[str]) -> Callable[[], Program]:
             f"This command needs --world=netns: {shlex.join(argv)}"
         )
     code = _compiled(path)
-    if "program" in code.co_names:  # is assigned to, or at least spoken of
+    if "program" in code.co_names:  # the module defines or mentions that name
         try:
             make = getattr(module(), "program", None)
         except Exception as error:
@@ -194,7 +199,7 @@ def started_by(argv: Sequence[str]) -> Callable[[], Program]:
 
 
 def _found(name: str) -> tuple[str, Path]:
-    """The module that `python -m` means, and its file. Imports the packages around it, and nothing else."""
+    """Return the name and file of the module that `python -m name` runs. Imports only its parent packages."""
     try:
         spec = importlib.util.find_spec(name)
         if spec is not None and spec.submodule_search_locations is not None:  # it is a package
@@ -242,7 +247,7 @@ def _by_path(path: Path) -> ModuleType:
 
 @contextmanager
 def _beside(path: Path) -> Iterator[None]:
-    """Modules in a file's folder can be imported, as Python has it for a script."""
+    """Put the file's directory on `sys.path` during the block, as Python does for a script."""
     folder = str(path.parent)
     sys.path.insert(0, folder)
     try:

@@ -1,8 +1,7 @@
-"""Chance that does not reshuffle: every purpose draws from a stream of its own, and at its own positions.
+"""Random numbers that are addressed by purpose and position, so that one draw never shifts another.
 
-What happens to the 17th datagram from n1 to n2 is a function of the seed, that link and 17, whatever else
-was drawn, or was not. So a fault that is taken out of a run leaves the rest of it as it was, which is what
-makes shrinking work.
+The fate of the 17th datagram from n1 to n2 depends only on the seed, that link and the number 17. Removing a
+fault from a run therefore leaves the rest of the run unchanged, which is what makes shrinking work.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ _MASK = (1 << 64) - 1
 
 
 class Stream:
-    """One purpose's draws, by position."""
+    """A random-access sequence of random numbers for one seed and purpose."""
 
     __slots__ = ("_key",)
 
@@ -22,16 +21,17 @@ class Stream:
         self._key = int.from_bytes(digest)
 
     def bits(self, position: int, draw: int = 0) -> int:
-        """64 of them; `draw` tells up to 8 at one position apart. (SplitMix64: Steele et al. 2014.)"""
+        """Return 64 random bits. `draw`, from 0 to 7, selects one of a position's values. (SplitMix64: Steele
+        et al. 2014.)"""
         x = (self._key + 0x9E3779B97F4A7C15 * (position * 8 + draw + 1)) & _MASK
         x = ((x ^ (x >> 30)) * 0xBF58476D1CE4E5B9) & _MASK
         x = ((x ^ (x >> 27)) * 0x94D049BB133111EB) & _MASK
         return x ^ (x >> 31)
 
     def uniform(self, position: int, draw: int = 0) -> float:
-        """In [0, 1)."""
+        """Return a random float in [0, 1)."""
         return self.bits(position, draw) / 18446744073709551616.0
 
     def below(self, limit: int, position: int, draw: int = 0) -> int:
-        """An integer from 0 to `limit` - 1."""
+        """Return a random integer from 0 to `limit` - 1."""
         return self.bits(position, draw) * limit >> 64

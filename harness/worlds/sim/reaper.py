@@ -1,13 +1,11 @@
-"""Lets go of what dead processes were doing, without running another line of theirs.
+"""Discards the coroutines of dead processes without running any more of their code.
 
-A coroutine that is closed, or collected as garbage, gets a GeneratorExit thrown in, which runs its `finally`
-clauses: a graceful exit in disguise. So coroutines of the dead are kept until the simulation is over. They
-cannot be kept for ever, as each holds on to a whole process. They are therefore closed where no Python frame
-can run any more: at the bottom of the stack, with the recursion limit used up. The interpreter then finds no
-room to enter the coroutine's frame, and drops it.
+Closing or garbage-collecting a coroutine throws GeneratorExit into it, which runs its `finally` clauses and
+so turns a crash into a graceful exit. Dead processes' coroutines are therefore kept until the simulation
+ends. They cannot be kept forever, because each references a whole process. So they are closed with the
+recursion limit exhausted: the interpreter cannot enter the coroutine's frame, and discards it.
 
-That is CPython's behaviour and no promise of the language; `tests/harness/worlds/sim/test_loop.py` holds it
-to it.
+This is CPython behaviour, not a guarantee of the language. `tests/harness/worlds/sim/test_loop.py` checks it.
 """
 
 from __future__ import annotations
@@ -19,22 +17,22 @@ from inspect import CORO_CREATED, getcoroutinestate
 from typing import Any
 
 _ROOM = 60
-"""Frames left when coroutines are dropped: enough to get to the bottom, few enough to be quick there."""
+"""The stack frames left below the lowered recursion limit. Few frames make it quick to exhaust."""
 
 
 def drop(coroutines: Iterable[Any]) -> None:
-    """Close coroutines and run nothing of them."""
+    """Close the coroutines without running any of their code."""
     suspended = []
     for coroutine in coroutines:
         if getcoroutinestate(coroutine) == CORO_CREATED:
-            coroutine.close()  # there is nothing of it to run
+            coroutine.close()  # it never started, so no code runs
         else:
             suspended.append(coroutine)
     with _silence(), _little_room():
         for coroutine in suspended:
             try:
                 _drop(coroutine)
-            except RecursionError:  # out of the very last attempt: it was dropped by that
+            except RecursionError:  # raised by the outermost close, which has discarded it
                 pass
 
 
@@ -42,8 +40,8 @@ def _drop(coroutine: Any) -> None:
     try:
         _drop(coroutine)
     except RecursionError:
-        # At the bottom. Once more from the frame above it, if there was no room even to call this: it does
-        # nothing to what is closed. (To look first would be too much: `cr_frame` is audited.)
+        # The limit is reached. If even this call does not fit, the frame above retries; closing twice is
+        # harmless. (Checking first would need a frame too, because `cr_frame` is audited.)
         coroutine.close()
 
 
@@ -59,7 +57,7 @@ def _little_room() -> Iterator[None]:
         try:
             sys.setrecursionlimit(depth + _ROOM)
             break
-        except RecursionError:  # calls of C functions count, too, where they are not frames
+        except RecursionError:  # C calls count towards the depth without having frames
             depth += _ROOM
     try:
         yield
@@ -69,7 +67,8 @@ def _little_room() -> Iterator[None]:
 
 @contextmanager
 def _silence() -> Iterator[None]:
-    """Nobody hears what finalizers complain about (where there is no room, the hook cannot run either)."""
+    """Suppress reports of unraisable exceptions. stderr is unset too, since the hook cannot run at the
+    limit."""
     hook, stderr = sys.unraisablehook, sys.stderr
     sys.unraisablehook, sys.stderr = _nothing, None
     try:
@@ -79,4 +78,4 @@ def _silence() -> Iterator[None]:
 
 
 def _nothing(unraisable: object) -> None:
-    """The last words of the dead."""
+    """Ignore an unraisable exception."""

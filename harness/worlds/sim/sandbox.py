@@ -1,26 +1,25 @@
-"""Between simulated processes and the real machine: what they ask it for is answered, or refused.
+"""Isolates simulated processes from the real machine: each call to it is either simulated or refused.
 
 Rules
 -----
-1. What has an answer in the simulation is answered by it: the time by the node's clock, chance by the
-   process's own stream (the modules `time` and `random`, `os.urandom` and what is made of it), the command
-   line, environment, process id and host name by the process, and `asyncio.all_tasks` by its own tasks.
-   `os._exit` and `os.abort` end it. Every node's time zone is UTC.
-2. What has none is `NotSimulated`, which names the call and what to use instead, and which ends the
-   simulation, whatever the process makes of it: threads, files, sockets, children, signals, and
-   `time.sleep`, which would stop everybody.
-3. What Python reads for itself is let through: imports, the source lines of tracebacks, translations. A
-   process that starts may read files, too: see `programs`.
-4. A module that is imported, which happens once and to whoever is the first, draws from a stream that goes by
-   its name, so that it draws the same whoever that is. One of Python's library draws from the machine: it may
-   be a key that the harness uses, too.
-5. The harness's own code, between the processes' callbacks or in another thread, does what it likes.
+1. Calls with a simulated equivalent get it. `time` uses the node's clock. `random`, `os.urandom` and what
+   builds on them use the process's generator. The command line, environment, process id, host name and
+   `asyncio.all_tasks` are the process's own. `os._exit` and `os.abort` end the process. The time zone is UTC.
+2. Other calls raise `NotSimulated`, which names the call and an alternative, and ends the simulation even if
+   the process catches it. That covers threads, files, sockets, subprocesses, signals, and `time.sleep`, which
+   would block every node.
+3. Python's own reads are allowed: imports, source lines for tracebacks, and translations. A process that is
+   starting may also read files (see `programs`).
+4. A module is imported only once, by whichever process needs it first. Its import-time draws therefore come
+   from a generator that is seeded with its name. Standard library modules use real randomness, because they
+   may create a key that the harness uses too.
+5. The harness's own code, between the processes' callbacks or on another thread, is not restricted.
 
-Python has no single place for this. Functions that are looked up in their module at every call are
-replaced, and what is implemented in C and opens files or sockets is caught by an audit hook (PEP 578; such a
-hook cannot be taken out again, so there is one, and it looks whether it is wanted). What a module imported by
-name before any simulation began (`from time import monotonic`) escapes the first kind, `datetime.now` both:
-the tidy test of `impl/` holds those.
+Python has no single hook for this. Functions that are looked up in their module on each call are replaced. C
+code that opens files or sockets is caught by an audit hook (PEP 578). Such a hook cannot be removed, so it is
+installed once and checks whether a simulation is running. A name that was imported before the simulation
+(`from time import monotonic`) escapes the replacement, and `datetime.now` escapes both mechanisms. The tidy
+test forbids these in `impl/`.
 """
 
 from __future__ import annotations
@@ -70,13 +69,13 @@ FENCED: Mapping[str, tuple[Any, tuple[str, ...]]] = {
     "tasks: there are no threads": (threading.Thread, ("start",)),
     _LOOP: (asyncio, ("new_event_loop", "Runner")),
 }  # fmt: skip
-"""What is refused, by what to use instead: where it is, and its names."""
+"""The refused functions as (module or class, names), keyed by the alternative that the error suggests."""
 
 CLOCKS = ("time", "monotonic", "perf_counter")
-"""Functions of `time`, each in seconds and in `_ns`."""
+"""The clock functions of `time` that are simulated, together with their `_ns` variants."""
 
 OF_NOW: Mapping[str, int] = {"localtime": 0, "gmtime": 0, "ctime": 0, "asctime": 0, "strftime": 1}
-"""Functions of `time` that take the present if they have no more arguments than that, or None for it."""
+"""The functions of `time` that default to the current time, with the index of their time argument."""
 
 CHANCE = (
     "random", "uniform", "triangular", "randint", "choice", "randrange", "sample", "shuffle", "choices",
@@ -84,7 +83,7 @@ CHANCE = (
     "betavariate", "binomialvariate", "paretovariate", "weibullvariate", "getrandbits", "randbytes",
     "getstate", "setstate", "seed",
 )  # fmt: skip
-"""Functions of `random`."""
+"""The functions of `random` that are redirected to the process's generator."""
 
 _AUDITED: Mapping[str, str] = {
     "open": _FILES,
@@ -111,23 +110,23 @@ _AUDITED: Mapping[str, str] = {
     "_thread.start_new_thread": "tasks: there are no threads",
     "_thread.start_joinable_thread": "tasks: there are no threads",
 }
-"""Audit events, and what to use instead."""
+"""The refused audit events, with the alternative that the error suggests."""
 
 _WRITING = os.O_WRONLY | os.O_RDWR | os.O_CREAT
 _READING = frozenset({"os.listdir", "os.scandir"})
-"""Audit events of what changes nothing; `open` may be one, too."""
+"""The audit events of read-only calls. `open` is read-only too, depending on its flags."""
 
 _INNOCENT = tuple(module.__file__ for module in (linecache, traceback, gettext))
-"""What reads files on behalf of Python itself, besides imports (argparse has translations), by its code."""
+"""The source files of the modules that read files on Python's own behalf. (argparse uses gettext.)"""
 
 _fenced: SimulatedLoop | None = None
 _hooked = False
 _imported: dict[str, random.Random] = {}
-"""The streams of modules that the present simulation imported, by name."""
+"""The random generator of each module that was imported during this simulation."""
 
 
 class Started(BaseException):
-    """A program that starts has come to its `asyncio.run(main)`: unwinds what is left of its stack."""
+    """An exception that unwinds a starting script's stack when it reaches `asyncio.run(main)`."""
 
     def __init__(self, main: Coroutine[Any, Any, Any]) -> None:
         super().__init__()
@@ -136,7 +135,7 @@ class Started(BaseException):
 
 @contextmanager
 def fences(loop: SimulatedLoop) -> Iterator[None]:
-    """Put the fences up for the processes of a loop."""
+    """Sandbox the processes of `loop` for the duration of the block."""
     global _fenced, _hooked
     if _fenced is not None:
         raise RuntimeError("one simulation at a time")
@@ -159,7 +158,7 @@ def fences(loop: SimulatedLoop) -> Iterator[None]:
 
 
 def _to_zone(zone: str | None) -> str | None:
-    """Change the time zone, which is C's and so everybody's; returns what it was."""
+    """Set the time zone, which is global to the real process, and return the previous one."""
     before = os.environ.pop("TZ", None)
     if zone is not None:
         os.environ["TZ"] = zone
@@ -169,18 +168,19 @@ def _to_zone(zone: str | None) -> str | None:
 
 
 def _running() -> Process | None:
-    """Whose code calls. (A fence that a module took for itself may outlive its simulation.)"""
+    """Return the calling process, or None. A module may keep a replaced function beyond the simulation."""
     return None if _fenced is None else _fenced.asking()
 
 
 def _asking() -> Process | None:
-    """Whose code calls, unless it is an import: that happens once, and to whoever is the first."""
+    """Return the calling process, or None if the harness calls, or Python itself, as during an import."""
     process = _running()
     return None if process is None or _innocent() else process
 
 
 def _stream() -> random.Random | None:
-    """Whose chance it is: the process's, or an imported module's; None if it is the machine's."""
+    """Return the generator of the calling process or of the module being imported, or None for real
+    randomness."""
     process = _running()
     if process is None:
         return None
@@ -200,7 +200,7 @@ def _refuse(call: str, use: str) -> BaseException:
 
 
 def _replacements() -> Iterator[tuple[Any, str, Any]]:
-    """What stands in place of what while the fences are up."""
+    """Yield (module or class, name, replacement) for everything that the sandbox replaces."""
     for use, (holder, names) in FENCED.items():
         for name in names:
             if hasattr(holder, name):
@@ -262,7 +262,7 @@ def _drawn(holder: Any, name: str, draw: Callable[..., Any]) -> Callable[..., An
 
 
 def _clock(name: str, unit: float) -> Callable[[], float]:
-    """Nanoseconds, divided by the unit."""
+    """Return a replacement for the clock function `name`, which divides nanoseconds by `unit`."""
     real: Callable[[], float] = getattr(time, name)
     wall = name.startswith("time")
 
@@ -283,7 +283,7 @@ def _of_now(name: str, arguments_max: int) -> Callable[..., Any]:
 
     def of_now(*args: Any) -> Any:
         process = _asking()
-        # In place of seconds, None is the present, too.
+        # Functions that take seconds also treat None as the current time.
         given = len(args) > arguments_max and (of_tuple or args[arguments_max] is not None)
         if process is None or given:
             return real(*args)
@@ -302,7 +302,7 @@ def _bytes(stream: random.Random, size: int, flags: int = 0) -> bytes:
 
 
 def _seeding(real: Callable[..., None]) -> Callable[..., None]:
-    """`random.Random()` takes its seed from the machine, unless it is given one."""
+    """Wrap `Random.seed`, so that an unseeded `random.Random()` is seeded from the process's generator."""
 
     def seed(self: random.Random, a: Any = None, version: int = 2) -> None:
         if a is None and (stream := _stream()) is not None:
@@ -313,7 +313,7 @@ def _seeding(real: Callable[..., None]) -> Callable[..., None]:
 
 
 def _tasks(real: Callable[..., set[Any]], process: Process, loop: Any = None) -> set[Any]:
-    """A process that cancels all tasks on its way out must not cancel those of the other nodes."""
+    """Return only the process's own tasks, so that cancelling all tasks does not affect other nodes."""
     return {task for task in real(loop) if isinstance(task, Task) and task.process is process}
 
 
@@ -335,7 +335,7 @@ def _run(process: Process, main: Coroutine[Any, Any, Any], **options: Any) -> No
 
 
 class _Arguments(Sequence[str]):
-    """`sys.argv`: the process's own, or else the harness's."""
+    """A replacement for `sys.argv` that shows the calling process's arguments, or else the harness's."""
 
     def __init__(self, real: list[str]) -> None:
         self._real = real
@@ -355,7 +355,7 @@ class _Arguments(Sequence[str]):
 
 
 class _Environment(MutableMapping[str, str]):
-    """`os.environ`: the process's own, or else the harness's."""
+    """A replacement for `os.environ` that shows the calling process's environment, or else the harness's."""
 
     def __init__(self, real: MutableMapping[str, str]) -> None:
         self._real = real
@@ -382,7 +382,7 @@ class _Environment(MutableMapping[str, str]):
     def copy(self) -> dict[str, str]:
         return dict(self._own())
 
-    # As `os.environ` has it: the first two make a dict.
+    # As with `os.environ`, `|` returns a dict.
     def __or__(self, other: Any) -> Any:
         return dict(self._own()) | dict(other) if isinstance(other, Mapping) else NotImplemented
 
@@ -408,7 +408,7 @@ def _audit(event: str, args: tuple[Any, ...]) -> None:
 
 
 def _importing() -> str | None:
-    """The innermost module that is being imported, if one is."""
+    """Return the name of the innermost module that is being imported, or None."""
     module: str | None = None
     frame: FrameType | None = sys._getframe(1)
     while frame is not None:
@@ -421,7 +421,7 @@ def _importing() -> str | None:
 
 
 def _innocent() -> bool:
-    """Whether Python itself does this for a process."""
+    """Return whether the call comes from Python itself: an import, a traceback or a translation."""
     frame: FrameType | None = sys._getframe(1)
     while frame is not None:
         name = frame.f_code.co_filename

@@ -1,21 +1,21 @@
-"""Streams between simulated hosts: what a process has as its transport, and what the kernels do for it.
+"""Simulated TCP connections: the transport that a process sees, and the kernel's behaviour behind it.
 
 Rules
 -----
-1. Bytes arrive in order or not at all. What cannot pass is kept, with all that follows, and sent again at
-   TCP's growing intervals; a stream whose peer has acknowledged nothing for `UNACKNOWLEDGED_NS_MAX` breaks,
-   as the agents' real sockets do. Its peer learns of that when it sends something itself, or asks.
-2. What arrives but cannot be acknowledged has arrived, and the sender's stream breaks all the same.
-3. Closing a stream sends what was written, and then the end; so does the death of its process, but for what
-   the kernel had not taken yet. If anything that arrived was not read, or if something arrives later, the
-   peer gets a reset.
-4. A stream that is silent while its peer may be gone asks after it (keep-alive), and breaks if nobody
-   answers. So do both ends of a stream over a link that was cut.
-5. A host that has lost power says nothing more (what had left it arrives), and answers what comes in for its
-   former streams with a reset.
+1. Bytes arrive in order or not at all. A segment that cannot pass holds up all later ones, and is
+   retransmitted with exponential backoff. A connection with no acknowledgement for `UNACKNOWLEDGED_NS_MAX`
+   breaks, as the agents' real sockets do. The peer finds out when it next sends data or a keep-alive probe.
+2. A segment that arrives but cannot be acknowledged is delivered, and the sender's connection still breaks.
+3. Closing a connection sends the written data and then a FIN. The death of its process does the same, except
+   for data that the kernel had not yet accepted. If received data is unread, or more arrives later, the peer
+   gets a reset.
+4. An idle connection whose peer may be gone sends a keep-alive probe, and breaks if that goes unanswered.
+   Both ends of a connection over a cut link do so.
+5. A host without power sends nothing more, though segments in flight still arrive. Afterwards, it answers
+   segments for its former connections with a reset.
 
-Streams are modelled by segments (one per write), not by packets: there is no congestion, and a peer that does
-not read is sent everything all the same.
+The model has one segment per write, not packets. There is no congestion control or flow control: a peer that
+does not read still receives everything.
 """
 
 from __future__ import annotations
@@ -42,29 +42,29 @@ MILLISECOND = 1_000_000
 SECOND = 1_000_000_000
 
 RETRANSMIT_NS_MIN = 200 * MILLISECOND
-"""After so long a lost segment is sent again, and then after twice as long each time (TCP_RTO_MIN)."""
+"""The first retransmission timeout (TCP_RTO_MIN). It doubles with each retry."""
 UNACKNOWLEDGED_NS_MAX = 5 * SECOND
 """TCP_USER_TIMEOUT, as proconsul sets it."""
 IDLE_NS_MAX = 15 * SECOND
-"""TCP_KEEPIDLE and TCP_KEEPINTVL, as proconsul sets them: after so long a silence the kernel asks whether the
-peer is still there, and if it has heard nothing when it would ask again, the stream breaks."""
+"""TCP_KEEPIDLE and TCP_KEEPINTVL, as proconsul sets them: the idle time before a keep-alive probe, and the
+time after which an unanswered probe breaks the connection."""
 
 SEND_BUFFER_BYTES = 256 * 1024
-"""In the kernel: only what exceeds it counts as not yet written."""
+"""The size of the kernel's send buffer. Only the excess counts as the transport's write buffer."""
 HIGH_WATER_BYTES = 64 * 1024
-"""asyncio's default limit for what is not yet written."""
+"""asyncio's default high-water mark for the write buffer."""
 
 DATA, FIN = range(2)
 """Kinds of segments."""
 
 
 def error(number: int) -> OSError:
-    """What a stream breaks with."""
-    return OSError(number, os.strerror(number))  # of the subclass that belongs to the number
+    """Return the OSError, of the matching subclass, for an errno that breaks a connection."""
+    return OSError(number, os.strerror(number))
 
 
 class End(asyncio.Transport):
-    """One end of a stream."""
+    """One end of a simulated TCP connection: an asyncio transport, and the kernel's state for it."""
 
     peer: End
 
@@ -74,43 +74,44 @@ class End(asyncio.Transport):
         super().__init__()
         self.host = host = wire.source
         self.wire = wire
-        """The way to the peer."""
+        """The wire to the peer's host."""
         self.address = address
         self.process = process
         self.context = copy_context() if process is None else process.context.copy()
-        """Of the callbacks of its protocol."""
+        """The context in which the protocol's callbacks run."""
         self._network = network
         self._loop = network.loop
         self._protocol: asyncio.Protocol | None = None
         self._closing = False
-        """The process writes no more."""
+        """Whether the process can no longer write."""
         self._closed = False
-        """The process has closed it, or been told that it is lost: it reads no more."""
+        """Whether the process can no longer read, because it closed the connection or lost it."""
         self._gone = False
-        """The kernel knows the stream no more: what comes for it is answered by a reset."""
+        """Whether the kernel has forgotten the connection, and answers its segments with a reset."""
         self._heard_ns = network.loop.now_ns
-        """When anything last came from the peer."""
+        """The time of the last segment or acknowledgement from the peer."""
         # Sending
         self._flight: deque[tuple[int, bytes]] = deque()
         """Segments that have not arrived, in order."""
         self._flight_bytes = 0
         self._sent = 0
-        """How many segments have been sent,"""
+        """The number of segments sent."""
         self._arrived = 0
-        """and how many of them have arrived."""
+        """The number of segments that have reached the peer."""
         self._lost = 0
-        """The first that is lost and waits to be sent again; it has arrived if it is not above `_arrived`."""
+        """The number of the first lost segment. It awaits retransmission as long as this exceeds
+        `_arrived`."""
         self._ended = False
-        """Whether a FIN is among those sent,"""
+        """Whether a FIN has been sent."""
         self._end_arrived = False
-        """and among those that have arrived."""
+        """Whether the FIN has reached the peer."""
         self._last_arrival_ns = 0
         self._stuck = False
-        """The first segment in flight could not pass."""
+        """Whether the first segment in flight could not pass, and awaits retransmission."""
         self._stuck_since_ns = 0
         self._retransmit_ns = 0
         self._unacknowledged_since_ns: int | None = None
-        """Since when something that arrived has not been acknowledged."""
+        """The arrival time of the oldest segment whose acknowledgement was blocked, or None."""
         self._asking = False
         self._writing_paused = False
         self._high, self._low = HIGH_WATER_BYTES, HIGH_WATER_BYTES // 4
@@ -122,7 +123,7 @@ class End(asyncio.Transport):
     # --- What the process sees
 
     def begin(self, protocol: asyncio.BaseProtocol) -> None:
-        """The process has the stream."""
+        """Attach the protocol, call its `connection_made`, and deliver any data that has already arrived."""
         self._extra = {"sockname": self.address, "peername": self.peer.address, "socket": None}
         self.set_protocol(protocol)
         protocol.connection_made(self)
@@ -142,16 +143,16 @@ class End(asyncio.Transport):
         return self._closing
 
     def is_lost(self) -> bool:
-        """Whether there is nothing left for a process to have."""
+        """Return whether the connection was closed or broken, so that the process can no longer use it."""
         return self._closed
 
     def write(self, data: Any) -> None:
         process = self.process
         if self._ended and not self._closing:
-            raise RuntimeError("Cannot call write() after write_eof()")  # in asyncio's words
+            raise RuntimeError("Cannot call write() after write_eof()")  # asyncio's message
         if data and not self._closing and not self._ended and (process is None or process.alive):
             if process is None and self.peer.process is not None:
-                # What the peer does with a client's request, it does for the client's operation (`ledger`).
+                # Attribute the server's handling of this request to the client's operation (`ledger`).
                 self.peer.context.run(ATTEMPT.set, open_attempt())
             self._send(DATA, bytes(data))
 
@@ -162,7 +163,7 @@ class End(asyncio.Transport):
         return True
 
     def write_eof(self) -> None:
-        """The peer sees the end, and may go on writing."""
+        """Send a FIN. The peer can still write."""
         if not self._closing and self._is_alive():
             self._end()
 
@@ -173,7 +174,7 @@ class End(asyncio.Transport):
             self._shut()
 
     def abort(self) -> None:
-        """Close without what the kernel does not have yet."""
+        """Close the connection, discarding the data that the kernel has not yet accepted."""
         if not self._closed and self._is_alive():
             self._closing = True
             self._tell_lost(None)
@@ -220,7 +221,7 @@ class End(asyncio.Transport):
             arrival_ns = loop.now_ns + wire.latency_ns
             if wire.shape is not ORDINARY or self._network.departures.listed is not None:
                 arrival_ns += self._lateness(wire)
-            # In order: nothing overtakes.
+            # Segments never overtake each other.
             self._last_arrival_ns = arrival_ns = max(arrival_ns, self._last_arrival_ns)
             loop.set(Callback(arrival_ns, self._arrive, (number,), _KERNEL, None))
         if self._flight_bytes > SEND_BUFFER_BYTES:
@@ -228,7 +229,7 @@ class End(asyncio.Transport):
 
     def _lateness(self, wire: Wire) -> int:
         departure = self._network.departures.at(wire.segment_place, wire.segments, wire.shape)
-        if departure is None or departure.kind == "twice":  # the kernel drops what comes twice
+        if departure is None or departure.kind == "twice":  # the kernel drops duplicates
             return 0
         if departure.kind == "late":
             return departure.delay_ns
@@ -237,7 +238,8 @@ class End(asyncio.Transport):
         return RETRANSMIT_NS_MIN
 
     def _arrive(self, number: int) -> None:
-        """The segment of this number is due at the peer's host."""
+        """Pass the segments up to `number` to the peer's host, or start retransmitting if the wire is
+        blocked."""
         while self._arrived < number and self._flight and not self._stuck:
             if self.wire.passes():
                 self._pass()
@@ -248,7 +250,7 @@ class End(asyncio.Transport):
                 self._loop.at(self._loop.now_ns + RETRANSMIT_NS_MIN, self._retransmit, context=_KERNEL)
 
     def _pass(self) -> None:
-        """The first segment in flight has come to the peer's host."""
+        """Hand the first segment in flight to the peer, and process its acknowledgement."""
         kind, data = self._flight.popleft()
         self._flight_bytes -= len(data)
         self._arrived += 1
@@ -269,7 +271,7 @@ class End(asyncio.Transport):
         peer._receive(kind, data)
         if kind == FIN:
             self._end_arrived = True
-            if peer._end_arrived:  # both ways: the kernels forget it
+            if peer._end_arrived:  # closed in both directions
                 self._forget()
                 peer._forget()
 
@@ -284,7 +286,7 @@ class End(asyncio.Transport):
         elif loop.now_ns - self._stuck_since_ns >= UNACKNOWLEDGED_NS_MAX:
             self._break(error(errno.ETIMEDOUT))
         else:
-            # Only the first is sent again until something is acknowledged, and it may get there all the same.
+            # Only the first segment is retransmitted. It may arrive even though its acknowledgement cannot.
             if self._flight and self._unacknowledged_since_ns is None and self.wire.passes():
                 self._pass()
             self._retransmit_ns *= 2
@@ -292,7 +294,7 @@ class End(asyncio.Transport):
             loop.at(again_ns, self._retransmit, context=_KERNEL)
 
     def _check_acknowledged(self) -> None:
-        """Whether an acknowledgement could pass since the first that did not."""
+        """Break the connection if the return wire has stayed cut since the first blocked acknowledgement."""
         since_ns, self._unacknowledged_since_ns = self._unacknowledged_since_ns, None
         back = self.wire.back
         if self._gone or since_ns is None:
@@ -302,13 +304,13 @@ class End(asyncio.Transport):
                 self._break(error(errno.ECONNRESET))
         elif back.cut_since_ns <= since_ns:
             self._break(error(errno.ETIMEDOUT))
-        else:  # healed and cut again meanwhile: it counts from then, should anything have arrived
+        else:  # healed and cut again, so the timeout restarts from the new cut
             self._unacknowledged_since_ns = back.cut_since_ns
             again_ns = back.cut_since_ns + UNACKNOWLEDGED_NS_MAX
             self._loop.at(again_ns, self._check_acknowledged, context=_KERNEL)
 
     def _watch_buffer(self) -> None:
-        """Tell the protocol when to pause and when to go on."""
+        """Pause or resume the protocol's writing when the write buffer crosses its limits."""
         size = self.get_write_buffer_size()
         if self._closing or self._protocol is None:
             return
@@ -319,16 +321,17 @@ class End(asyncio.Transport):
             self._writing_paused = False
             self._loop.call_soon(self._protocol.resume_writing, context=self.context)
 
-    # --- Asking after a silent peer
+    # --- Keep-alive
 
     def ask(self) -> None:
-        """Something has happened that may keep the peer from being heard."""
+        """Start the keep-alive timer, because the peer may have become unreachable."""
         if not self._asking and not self._gone:
             self._asking = True
             self._loop.at(self._loop.now_ns + IDLE_NS_MAX, self._probe, context=_KERNEL)
 
     def _probe(self) -> None:
-        """It was silent for a while, or not."""
+        """Send a keep-alive probe if the connection has been idle for long enough, and otherwise reschedule
+        it."""
         loop = self._loop
         if self._gone:
             return
@@ -342,7 +345,8 @@ class End(asyncio.Transport):
             self._asking = False
 
     def _give_up(self, heard_ns: int) -> None:
-        """The question was not answered."""
+        """Break the connection after an unanswered keep-alive probe, unless the peer was heard from
+        meanwhile."""
         if not self._gone:
             self._asking = False
             if self._heard_ns == heard_ns:
@@ -353,7 +357,7 @@ class End(asyncio.Transport):
     # --- Receiving
 
     def _receive(self, kind: int, data: bytes) -> None:
-        """The kernel has a segment of the peer's."""
+        """Buffer a segment from the peer, or reset the connection if data arrives after it was closed."""
         if self._closed:
             if kind == DATA:
                 self._reset()
@@ -363,7 +367,7 @@ class End(asyncio.Transport):
             self._loop.call_soon(self._deliver, context=self.context)
 
     def _deliver(self) -> None:
-        """The process takes in what has come."""
+        """Pass the buffered segments to the protocol."""
         unread = self._unread
         while unread and not self._reading_paused and self._protocol is not None and not self._closed:
             kind, data = unread.popleft()
@@ -378,7 +382,7 @@ class End(asyncio.Transport):
                 )
                 self.abort()
 
-    # --- The end
+    # --- Closing
 
     def _end(self) -> None:
         if not self._ended:
@@ -386,23 +390,24 @@ class End(asyncio.Transport):
             self._send(FIN, b"")
 
     def _shut(self) -> None:
-        """The process has no more use for it: the kernel ends it in order, if there is nothing unread."""
+        """Close the connection in the kernel: send a reset if there is unread data, and otherwise a FIN."""
         if any(kind == DATA for kind, _ in self._unread):
             self._reset()
         else:
             self._end()
 
     def orphan(self) -> None:
-        """Its process is gone, and with it what the kernel did not have yet."""
+        """Close the connection after its process has died, discarding data that the kernel has not
+        accepted."""
         self._drop_unsent()
         if self._closed:
-            self._end()  # if it is not under way already
+            self._end()  # unless a FIN is already in flight
         else:
             self._closing = self._closed = True
             self._shut()
 
     def _drop_unsent(self) -> None:
-        """Forget what the process has written and the kernel has not taken."""
+        """Discard the written data that does not fit in the kernel's send buffer."""
         while excess := self.get_write_buffer_size():
             kind, data = self._flight.pop()
             if len(data) > excess:
@@ -414,7 +419,8 @@ class End(asyncio.Transport):
             self._ended = self._ended and kind != FIN
 
     def vanish(self) -> None:
-        """The host has lost power: what is on its way arrives, but nothing is sent again."""
+        """Drop the connection because its host lost power. Segments in flight arrive, but none is
+        retransmitted."""
         self._closing = self._closed = True
         self._drop_unsent()
         flight = self._flight
@@ -425,7 +431,7 @@ class End(asyncio.Transport):
         self.peer.ask()
 
     def _reset(self) -> None:
-        """Forget it, and tell the peer so."""
+        """Forget the connection, and send a reset to the peer."""
         if not self._gone:
             self._forget()
             arrival_ns = max(self._last_arrival_ns, self._loop.now_ns + self.wire.latency_ns)
@@ -438,12 +444,12 @@ class End(asyncio.Transport):
             self.peer.ask()
 
     def reset(self) -> None:
-        """Somebody ends the stream from outside: both processes are told."""
+        """Break the connection at both ends with ECONNRESET, as the reset fault does."""
         for end in (self, self.peer):
             end._break(error(errno.ECONNRESET))
 
     def _break(self, why: OSError) -> None:
-        """The stream is lost, and the process is told."""
+        """Forget the connection, and report `why` to the protocol's `connection_lost`."""
         if not self._gone:
             self._forget()
             self.peer.ask()
@@ -464,4 +470,4 @@ class End(asyncio.Transport):
 
 
 _KERNEL = harness_context()
-"""Of no process: the kernels go on whoever is paused."""
+"""The context of TCP events. It belongs to no process, so pauses do not delay them."""

@@ -1,13 +1,13 @@
-"""A callback that does not return stops a simulation for good, and only the real machine's time can tell.
+"""Detects a callback that never returns. It would hang the simulation, and only real time can reveal it.
 
 Rules
 -----
-1. A process that has computed for `ENDLESS_SECONDS` in one callback, or for twice as long at most, is
-   `Endless`: the message says who it is, and where. Time in which the machine does something else does not
-   count, nor what the harness computes.
-2. It interrupts Python code; a loop in somebody's C code cannot be helped.
-3. It needs an interval timer and the main thread, and leaves a timer alone that somebody else has set. Where
-   there is none, an endless callback is endless.
+1. A process that spends between one and two times `ENDLESS_SECONDS` of CPU time in one callback raises
+   `Endless`, which names the process and the location. The time of other programs and of the harness does not
+   count.
+2. The watchdog interrupts Python code only, not a loop in C code.
+3. It needs an interval timer and the main thread, and does not replace a timer that other code has set.
+   Without it, an endless callback hangs the simulation.
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ from splitbrain.harness.worlds.sim.loop import SimulatedLoop, caller
 from splitbrain.harness.worlds.sim.process import Exited
 
 ENDLESS_SECONDS = 30.0
-"""Of the processor's time."""
+"""The CPU time after which a callback counts as endless."""
 
 
 class Endless(WorldError):
-    """A process does not come back from a callback: the message says where it is."""
+    """An error raised when a process's callback does not return. The message gives the location."""
 
 
 @contextmanager
 def watched(loop: SimulatedLoop) -> Iterator[None]:
-    """End the loop with `Endless` when there is one."""
+    """Run the watchdog during the block. It fails the loop with `Endless` if a callback does not return."""
     if (
         not hasattr(signal, "setitimer")
         or threading.current_thread() is not threading.main_thread()
@@ -52,7 +52,7 @@ def watched(loop: SimulatedLoop) -> Iterator[None]:
                     f"callback at {loop.time():.9f} s: it is at {caller(frame)}"
                 )
             )
-            loop.kill(process)  # the dead do not complain of how they ended
+            loop.kill(process)  # so that the loop ignores the exception below
             raise Exited
         seen = loop.callbacks
 

@@ -1,31 +1,32 @@
-"""The `ssh` world: each node a host of its own, which is somebody's machine and stays it.
+"""The `ssh` world: each node is one of the user's hosts, which the run leaves as it found it.
 
 Theory of operation
 -------------------
-A host needs an SSH server, Python, and root by login or sudo. Nothing is installed there. The harness has
+A host needs an SSH server, Python, and root access by login or sudo. Nothing is installed on it. A run has:
 
-    one connection to each host, made anew when it is lost (`connection`); nothing said on it is lost or said
-    twice (`lasting`, `line`)
-    on the host a keeper, which outlives the connection (`keeper`), and below it the init of the `netns` world
-    (`node.init`), here as pid 1 of a pid namespace alone: the system has the host's own network and files
-    cuts in the host's own firewall, on arrival, by the sender's address; the ports of SSH are exempt,
-    whatever is cut (`firewall`)
-    shapes in the host's own queues, on departure, by the receiver's address; SSH is exempt, too (`shaping`)
+- One connection to each host, which is reopened when it is lost (`connection`). No data is lost or duplicated
+  across reconnections (`resumable_stream`, `line`).
+- A watchdog on each host, which outlives the connection (`watchdog`). Its child is the same init as in the
+  `netns` world (`node.init`), but only in a pid namespace: the system uses the host's own network and files.
+- Cuts in the host's firewall, which drop incoming packets by source address (`firewall`).
+- Shapes in the host's queues, which apply to outgoing packets by destination address (`shaping`).
 
-**The keeper is the dead man's switch.** Both ends give a sign of life each second. After 15 s without any the
-keeper ends the init, with which the kernel ends all that runs below it, and heals. The same happens if the
-keeper itself is killed. Another run gets the host as soon as the one before has no connection.
+SSH traffic is exempt from cuts and shapes.
+
+**The watchdog is a dead man's switch.** Both ends send a heartbeat every second. After 15 s without one, the
+watchdog stops the init, which kills everything below it, and heals the host. The same happens if the watchdog
+is killed. Another run can take over the host as soon as the previous one has no connection.
 
 `hosts` reads `--hosts`: Ansible inventories (`inventory*`) and SSH configurations (`ssh_config`, `openssh`).
 
-Programs go there once (`delivery`), into folders named by their contents, below /var/cache/splitbrain.
-`boot` is sent each time: it takes what is missing, and hands over. A node's home, /var/lib/splitbrain/n1 for
-one, is gone after the run. `splitbrain clean --machines` removes the rest (`leftovers`, `sweep`).
+Programs are uploaded once (`upload`), into directories under /var/cache/splitbrain that are named by a hash.
+Only `boot` is sent every time: it fetches the missing directories and starts a program. A node's home, such
+as /var/lib/splitbrain/n1, is removed after the run. `splitbrain clean --machines` removes the rest
+(`leftovers`, `sweep`).
 
-The harness's clients dial nodes themselves where they get through, and else by way of SSH, which one attempt
-at the start decides. Clients `at` a node are processes on its host (`lending`, `visit`).
+The harness's clients connect to nodes directly if a test at the start succeeds, and otherwise through SSH.
+Clients `at` a node run in a process on its host (`client_proxy`, `client_host`).
 
-This package's modules that run on hosts (`boot`, `keeper`, `node`, `firewall`, `shaping`, `lasting`, `visit`,
-`sweep`, and what these import)
-import nothing that is not in the standard library or here.
+The modules that run on hosts (`boot`, `watchdog`, `node`, `abilities`, `client_host`, `sweep`, and what these
+import) use only the standard library and splitbrain.
 """

@@ -1,4 +1,4 @@
-"""What a host cannot do, told before there is a run."""
+"""Tests which faults a host supports. Runs on the host, before a run."""
 
 from __future__ import annotations
 
@@ -12,18 +12,20 @@ from splitbrain.harness.worlds.ssh import boot, own_clock, shaping
 
 
 class Lacking(NamedTuple):
+    """The reasons why a host does not support each kind of fault."""
+
     links: list[str]
-    """Why it cannot shape them, as `shaping.lacking` tells it."""
+    """Why each shaping mechanism is unavailable (see `shaping.lacking`)."""
     clocks: str | None
-    """Why it cannot set them off."""
+    """Why clock faults are unavailable, or None."""
     disks: str | None
-    """Why it can harm none, nor cut its power."""
+    """Why disk and power faults are unavailable, or None."""
     resets: str | None
-    """Why it cannot reset streams."""
+    """Why connection resets are unavailable, or None."""
 
 
 def lacking(own_clock_: bool) -> Lacking:
-    """`own_clock_`: whether it is the host's own clock that is to be set."""
+    """Test this host. `own_clock_` selects setting the host's clock, instead of skewing single processes."""
     clocks = own_clock.missing() if own_clock_ else vdso.missing()
     return Lacking(list(shaping.lacking()), clocks, fuse.missing(), reset.missing())
 

@@ -1,16 +1,16 @@
-"""The first program on a host: takes the files that are not there yet, and hands over to one of them.
+"""The bootstrap program on a host: receives the missing files, then runs one of the uploaded modules.
 
-The harness sends this file's text before anything else, so it needs nothing but Python. It says
+The harness sends this file's source first, so it must need only the standard library. It writes two lines:
 
-    splitbrain: {"kind": {"python": [3, 11], ...}, "address": ..., "port": ...}    this host; where SSH is
-    ["impl-0123", ...]                                                 the wanted folders that it lacks
+    splitbrain: {"kind": {"python": [3, 11], ...}, "address": ..., "port": ...}    platform, SSH endpoint
+    ["impl-0123", ...]                                      the requested directories that are missing
 
-and is told, after the first line, a line of JSON each:
+After the first line, the harness sends:
 
     {"folders": ["harness-4567", "impl-0123", ...], "main": module or null, "arguments": ...}
-    for each folder that is not here, the length of a compressed tar in a line, and so many bytes
+    for each missing directory, a line with the length of a compressed tar, and then the tar
 
-Folders are named by what is in them, so that each goes over once. The first has the module that takes over.
+Directories are named by a hash, so each is uploaded only once. The first one contains the `main` module.
 """
 
 import importlib
@@ -27,9 +27,9 @@ import time
 
 CACHE = "/var/cache/splitbrain"
 MARK = "splitbrain: "
-"""Before the first line: whatever stands there before it was said by a login shell."""
+"""The prefix of the first line. Any earlier output comes from a login shell."""
 _SILENT_SECONDS = 600
-"""A harness that says nothing for so long, though it is its turn, is gone. (It may get wheels meanwhile.)"""
+"""How long to wait for the harness's next message. It may be downloading wheels meanwhile."""
 _UNUSED_SECONDS = 30 * 86400
 
 
@@ -45,7 +45,7 @@ def main() -> None:
         "machine": platform.machine(),
         "libc": platform.libc_ver(),
     }
-    # As of SSH_CONNECTION, with its own name before.
+    # The arguments are "splitbrain" and the four fields of SSH_CONNECTION.
     address, port = sys.argv[4:6] if len(sys.argv) > 5 else (None, 22)
     os.write(1, f"\n{MARK}".encode())
     say({"kind": kind, "address": address, "port": int(port)})
@@ -83,18 +83,19 @@ def fetch(control: io.FileIO, folders: "list[str]") -> None:
             left -= len(piece)
         put(name, b"".join(pieces))
     for name in folders:
-        os.utime(os.path.join(CACHE, name))  # `tidy` leaves it alone
+        os.utime(os.path.join(CACHE, name))  # mark it as recently used, for `tidy`
 
 
 def put(name: str, data: bytes) -> None:
-    """The folder is there as a whole, or not at all. Another process may bring the same."""
+    """Unpack a tar into the cache directory `name`, atomically. Another process may be unpacking the same
+    one."""
     new = tempfile.mkdtemp(prefix=".new-", dir=CACHE)
-    os.chmod(new, 0o755)  # programs of any user import what is in it
+    os.chmod(new, 0o755)  # processes of any user import from it
     try:
         with tarfile.open(fileobj=io.BytesIO(data)) as tar:
-            tar.extraction_filter = lambda member, path: member  # ours alone: nothing is left out
+            tar.extraction_filter = lambda member, path: member  # the archive is trusted
             tar.extractall(new)
-        os.sync()  # or a power cut could leave the name with half of the files
+        os.sync()  # so that a power cut cannot leave a partial directory
         os.rename(new, os.path.join(CACHE, name))
     except OSError:
         shutil.rmtree(new, ignore_errors=True)
@@ -103,7 +104,8 @@ def put(name: str, data: bytes) -> None:
 
 
 def tidy() -> None:
-    """Remove the folders that nobody has wanted for long. Only for a run that begins: none may go on."""
+    """Remove the cache directories that were not used for 30 days. Call this only while no run is in
+    progress."""
     for name in os.listdir(CACHE):
         path = os.path.join(CACHE, name)
         if time.time() - os.stat(path).st_mtime > _UNUSED_SECONDS:

@@ -1,11 +1,12 @@
-"""Clients on a node's host, behind its links: their process there, which has no libraries but Python's own.
+"""The client host on a node's machine, for clients that share the node's links.
 
-What else a client imports is brought by the harness when it is asked for, whole distributions at a time.
+It starts with only the standard library. When a client imports anything else, the harness uploads the whole
+distribution on demand.
 
-On the standard streams are frames, as `carrier` has them: channel 0 is between `clients` and `client_host`.
-On channel 1 this process asks for `{"module": "redis"}` and is told the name of a folder, or null. Then it
-asks for `{"folder": name}`, if that is not here yet, and gets a compressed tar. If there is none to be had,
-channel 2 says why.
+The standard streams carry the frames of `node.framing`. Channel 0 connects `real.client_proxy` with
+`node.client_host`. On channel 1, this process sends `{"module": "redis"}` and receives a directory name, or
+null. If that directory is not cached, it sends `{"folder": name}` and receives a compressed tar. A failure is
+reported on channel 2.
 """
 
 from __future__ import annotations
@@ -31,9 +32,9 @@ _CHUNK_BYTES = 1 << 16
 
 
 def main(control: io.FileIO, arguments: None) -> None:
-    """Serve clients until the harness is gone."""
+    """Serve clients until the harness disconnects."""
     outlet = os.dup(1)
-    os.dup2(2, 1)  # what a client prints must not come where the harness reads
+    os.dup2(2, 1)  # so that a client's prints cannot corrupt the frames
     ours, theirs = socket.socketpair()
     said = threading.Lock()
     answers: queue.SimpleQueue[tuple[int, bytes]] = queue.SimpleQueue()
@@ -84,7 +85,7 @@ def _exactly(stream: IO[bytes], count: int) -> bytes:
 
 
 class _Borrowed:
-    """Finds what this host does not have, for `sys.meta_path`."""
+    """A `sys.meta_path` finder that fetches missing packages from the harness."""
 
     def __init__(self, ask: Any) -> None:
         self._ask = ask
@@ -94,7 +95,7 @@ class _Borrowed:
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
         if path is not None:
-            return None  # of a package that is here as a whole
+            return None  # a submodule: its package was fetched whole
         with self._lock:
             folder = json.loads(self._ask({"module": name}))
             if folder is None:

@@ -1,7 +1,5 @@
-"""Clients behind a node's links, as the harness has them: a socket to them, and what they import.
-
-The other end is `visit`, on the node's host.
-"""
+"""The harness's end of `ssh.client_host`: relays the clients' calls, and uploads the packages that they
+import."""
 
 from __future__ import annotations
 
@@ -23,7 +21,10 @@ _CHUNK_BYTES = 1 << 16
 
 
 def as_socket(program: Program, kind: Mapping[str, Any], log: Path) -> socket.socket:
-    """A socket for `ClientHost`. `kind`: what the host is like; `log`: where clients complain."""
+    """Return a socket for `ClientHost` that is relayed to `program`.
+
+    `kind` is the host's platform, as `boot` reports it. The clients' stderr is appended to `log`.
+    """
     ours, theirs = socket.socketpair()
     program.channel.settimeout(None)
     said = threading.Lock()
@@ -33,7 +34,7 @@ def as_socket(program: Program, kind: Mapping[str, Any], log: Path) -> socket.so
             program.write(frame(channel, data))
 
     def carry_in() -> None:
-        with suppress(Exception):  # the other direction tells
+        with suppress(Exception):  # the other direction reports the failure
             while data := theirs.recv(_CHUNK_BYTES):
                 say(client_host.CLIENTS, data)
         close(program.channel)

@@ -1,4 +1,4 @@
-"""The `ssh` world as the harness sees it. How it works is told in the package's docstring."""
+"""The `ssh` world and its cluster. The package's docstring explains the design."""
 
 from __future__ import annotations
 
@@ -52,22 +52,22 @@ _Result = TypeVar("_Result")
 
 CAPABILITIES = ROT | SCARCITY | {"commands", "clients", "users", "kill", "pause", "cut"}
 SHAPES = shapes.KERNELS
-"""What hosts can do besides, if their kernels have something for it."""
+"""The link-shaping capabilities, which require netem or netfilter queues on every host."""
 
 OWN_CLOCKS = frozenset({"clock offset", "clock reading"})
-"""What of clocks the hosts' own can do."""
+"""The clock capabilities with `--clocks=hosts`, which sets the hosts' own clocks."""
 
 _PIECE_BYTES = 1 << 16
-"""Of a file that is written: what one message carries. The kernel takes some 200 kB at once."""
+"""The size of the chunks in which a file is written. A control message can hold only about 200 kB."""
 _KNOCK_SECONDS = 1.0
 _CLOCK_SECONDS_MAX = 2.0
-"""A clock that is further off than this is told of."""
+"""The largest offset of a host's clock that causes no warning."""
 
 
 class Ssh:
-    """The world as `--world=ssh --hosts=...` finds it.
+    """The `ssh` world, selected with `--world=ssh --hosts=...`.
 
-    Implements `Configurable`, `OnDemand`, `Delivering`, `Varied`, `Shaping` and `Cleanable`.
+    Implements `World`, `Configurable`, `OnDemand`, `Delivering`, `Varied`, `Shaping` and `Cleanable`.
     """
 
     name = "ssh"
@@ -76,7 +76,8 @@ class Ssh:
 
     def __init__(self) -> None:
         self.options: dict[str, str | None] = {"hosts": None, "clocks": None}
-        """clocks: whose are set off: the `hosts`' own; None: those of their processes."""
+        """With `clocks` set to "hosts", clock faults set the hosts' own clocks instead of skewing
+        processes."""
         self.tell: Callable[[str], None] = lambda line: None
         self.needed: frozenset[str] = frozenset()
         self.packages: tuple[str, ...] = DEFAULT_PACKAGES
@@ -142,7 +143,7 @@ class Ssh:
         return asyncio.run(main)
 
     async def open(self, nodes: Sequence[str], directory: Path, seed: int = 0) -> SshCluster:
-        """Make a cluster of the first hosts, one for each node."""
+        """Create a cluster on the first `len(nodes)` hosts."""
         listed = self._host_list()
         there = listed.hosts
         if len(nodes) > len(there):
@@ -165,7 +166,7 @@ class Ssh:
 
 @functools.cache
 def _lacking(there: tuple[hosts.Host, ...], own_clocks: bool) -> Sequence[Lacking]:
-    """What each of them cannot do. SetupError if one does not answer."""
+    """Test which faults each host supports. Raises SetupError if a host is unreachable."""
 
     def ask(host: hosts.Host) -> Lacking:
         remote = Remote(host.name, host)
@@ -182,7 +183,7 @@ def _lacking(there: tuple[hosts.Host, ...], own_clocks: bool) -> Sequence[Lackin
 
 
 def _besides(lacking: Iterable[Lacking], own_clocks: bool) -> frozenset[str]:
-    """What hosts can do that lack no more than this."""
+    """Return the optional capabilities that all hosts have, given their test results."""
     told = list(lacking)
     shapes = SHAPES if all(len(one.links) < shaping.WAYS for one in told) else frozenset()
     own = OWN_CLOCKS if own_clocks else CLOCKS
@@ -193,31 +194,31 @@ def _besides(lacking: Iterable[Lacking], own_clocks: bool) -> frozenset[str]:
 
 @dataclass(frozen=True)
 class _Machine:
-    """What a host has said of itself."""
+    """What the harness has learned about one host."""
 
     kind: Mapping[str, Any]
-    """Its Python and what that runs on, as `boot` tells it."""
+    """The host's Python version and platform, as `boot` reports them."""
     dialled: str
-    """The address of its own at which SSH found it,"""
+    """The host's own address for the SSH connection."""
     port: int
-    """and the port."""
+    """The host's own port for the SSH connection."""
     greeting: Mapping[str, Any]
-    """As `keeper` tells it."""
+    """The greeting of the host's watchdog."""
     direct: str | None
-    """The address at which this machine's own connections reach any port of it, if they do."""
+    """The address at which the harness reaches the host's ports without SSH, or None if it cannot."""
     visitor: str | None
-    """The address from which they come."""
+    """The source address of the harness's direct connections."""
     wanted: Sequence[packages.Package]
-    """The Python packages that the system needs there."""
+    """The Python packages that the system needs on the host."""
 
     @cached_property
     def agent(self) -> Sequence[upload.Folder]:
-        """What this project's agent needs there."""
+        """The directories with this project's agent and the system's packages, for this host's platform."""
         return upload.agent(), upload.libraries(self.wanted, self.kind)
 
 
 class SshCluster(OnDisks):
-    """Implements `harness.worlds.Cluster`. Made by `Ssh.open`; belongs to the event loop that ran then."""
+    """A `Cluster` of SSH hosts. It is bound to the event loop on which `Ssh.open` created it."""
 
     capabilities = CAPABILITIES
 
@@ -231,8 +232,10 @@ class SshCluster(OnDisks):
         own_clocks: bool,
         wanted: Sequence[packages.Package],
     ) -> None:
-        """`own_clocks`: whether the hosts' own clocks are set off, and not those of their processes.
-        `wanted`: the packages that `python` can import on the hosts."""
+        """`own_clocks` makes clock faults set the hosts' own clocks instead of skewing processes.
+
+        `wanted` lists the packages that `python` must be able to import on the hosts.
+        """
         super().__init__(tuple(remotes), directory)
         self.run_name = uuid.uuid4().hex[:8]
         self._remotes = remotes
@@ -245,9 +248,9 @@ class SshCluster(OnDisks):
         self._lines: dict[str, Line] = {}
         self._ends: dict[str, HarnessEnd] = {}
         self._agents: dict[str, asyncio.Task[None]] = {}
-        """Those that were brought, or are being brought, to a node."""
+        """The running or finished upload of the agent to each node."""
         self._local: subprocess.Popen[bytes] | None = None
-        """The process of the clients beside the nodes."""
+        """The client host process on this machine, for clients that are not `at` a node."""
         self._closed = False
 
     # --- Up and down
@@ -258,7 +261,7 @@ class SshCluster(OnDisks):
                 (self._directory / node).mkdir(parents=True, exist_ok=True)
         except OSError as error:
             raise SetupError(f"no logs can be kept in {self._directory}: {error}") from error
-        # Of two runs that begin at once, the one that has the first host gets the others, too.
+        # Claim one host first, so that two simultaneous runs do not each get some of the hosts.
         first, *others = sorted(self.nodes, key=lambda node: self._remotes[node].host.hostname)
         await self._take(first)
         taken = await asyncio.gather(*map(self._take, others), return_exceptions=True)
@@ -270,15 +273,15 @@ class SshCluster(OnDisks):
         self._addresses = {node: self._find_address(node) for node in self.nodes}
         known = {address for node in self.nodes for address in self._said_addresses(node)}
         for node, host in self._machines.items():
-            if host.visitor in known:  # this machine is a node's: cuts would be its own, too
+            if host.visitor in known:  # the harness runs on a node's host, so cuts would affect it
                 self._machines[node] = replace(host, direct=None)
         able = CAPABILITIES | _besides(map(self._lacking, self.nodes), self._own_clocks)
         self.capabilities = able if self._disks else able - DISKS
         await asyncio.gather(*map(self._introduce, self.nodes))
 
     async def _introduce(self, node: str) -> None:
-        """See whether the node reaches the others. A firewall may let only the system's own ports pass: what
-        is found is told, and keeps nobody from running."""
+        """Warn if the node cannot reach the others. It is not an error: a firewall may admit only the
+        system's ports."""
         others = {self.address(other): other for other in self.nodes if other != node}
         doors = [[address, self._machines[other].greeting["door"]] for address, other in others.items()]
         try:
@@ -294,7 +297,7 @@ class SshCluster(OnDisks):
         await on_thread(self._begin, node, threads=self._remotes[node].threads)
 
     def _begin(self, node: str) -> None:
-        """Have a keeper begin on the node's host. SetupError if it cannot."""
+        """Start the watchdog on the node's host, and record what it reports. Raises SetupError on failure."""
         remote = self._remotes[node]
         said: Mapping[str, Any] = {}
 
@@ -349,8 +352,10 @@ class SshCluster(OnDisks):
             self._tell(f"{remote}: `splitbrain clean --machines` will not know it: {error}")
 
     def _knock(self, remote: Remote, greeting: Mapping[str, Any]) -> str | None:
-        """From which address this machine gets there without SSH: if whoever is there when it dials a port of
-        the host's is really that host."""
+        """Test a direct connection to the host, and return its source address, or None if it fails.
+
+        The host's random token proves that the connection reached that very host.
+        """
         if remote.peer is None or remote.peer not in greeting["addresses"]:
             return None
         try:
@@ -372,7 +377,7 @@ class SshCluster(OnDisks):
         self._closed = True
         await self._end_clients()
         for bringing in self._agents.values():
-            bringing.cancel()  # no-op for those that have ended
+            bringing.cancel()  # no-op for finished uploads
             await asyncio.wait([bringing])
         await self._end_nodes()
         for node in self._ends.keys() - self._hosts.keys():
@@ -383,12 +388,12 @@ class SshCluster(OnDisks):
         for remote in self._remotes.values():
             remote.close()
         if self._local is not None:
-            await on_thread(self._local.wait)  # it has seen its socket's end
+            await on_thread(self._local.wait)  # it exits when its socket closes
 
     # --- Addresses and files
 
     def _own(self, node: str) -> set[str]:
-        """The addresses that this host alone has: others are of networks that each host has for itself."""
+        """Return the addresses that no other host has. Duplicates belong to host-local networks."""
         others = {one for other in self.nodes if other != node for one in self._said_addresses(other)}
         return set(self._said_addresses(node)) - others
 
@@ -397,7 +402,8 @@ class SshCluster(OnDisks):
         return found
 
     def _find_address(self, node: str) -> str:
-        """By which the other nodes reach this one."""
+        """Return the address at which the other nodes reach this one. Raises SetupError if that is
+        ambiguous."""
         remote, dialled = self._remotes[node], self._machines[node].dialled
         if remote.host.address is not None:
             return remote.host.address
@@ -412,7 +418,8 @@ class SshCluster(OnDisks):
         return own[0]
 
     def _all_addresses(self, node: str) -> set[str]:
-        """By which others may know it: clouds have some that the host itself does not know."""
+        """Return the host's unique addresses and its configured one, which in a cloud may not be on any
+        interface."""
         return self._own(node) | {self.address(node)}
 
     def address(self, node: str) -> str:
@@ -463,7 +470,7 @@ class SshCluster(OnDisks):
         return found
 
     async def _bring_agent(self, node: str, argv: Sequence[str]) -> None:
-        """Once, if the command needs it."""
+        """Upload the agent and its packages if `argv` runs the node's Python and they are not there yet."""
         if list(argv[:2]) != list(self.python(node)[:2]):
             return
         bringing = self._agents.get(node)
@@ -473,18 +480,18 @@ class SshCluster(OnDisks):
         await asyncio.shield(bringing)
 
     def _bring(self, node: str) -> None:
-        # By a connection of its own: where the way or the host is slow, signs of life would wait for files.
+        # Use a separate connection, so that a slow upload does not delay the heartbeats.
         remote, order = Remote(node, self._remotes[node].host), Order(self._machines[node].agent)
         try:
             program.insist(remote, lambda: program.begin(remote, lambda host: order, self._tell).end())
         finally:
             remote.close()
 
-    # --- Links, and those who are not nodes
+    # --- Links and clients
 
     async def cut(self, links: Iterable[Link]) -> None:
         wanted = set(links)
-        numbered(wanted, self._index)  # or there is no such link
+        numbered(wanted, self._index)  # raises for an unknown link
         done = await asyncio.gather(
             *(self._deafen(node, wanted) for node in self.nodes), return_exceptions=True
         )
@@ -493,7 +500,7 @@ class SshCluster(OnDisks):
                 raise one
 
     async def _deafen(self, node: str, cut: Set[Link]) -> None:
-        """Have the host drop what comes from those who are cut off from it."""
+        """Have the node's host drop the packets of the nodes whose links to it are in `cut`."""
         senders = sorted({one for sender, to in cut if to == node for one in self._all_addresses(sender)})
         try:
             await self._hosts[node].request({"op": "cut", "from": senders})
@@ -503,7 +510,7 @@ class SshCluster(OnDisks):
     async def shape(self, links: Mapping[Link, Shape]) -> None:
         if lacking := self._unshaped():
             raise InjectionError(f"nothing shapes links there: {'; '.join(lacking)}")
-        numbered(links, self._index)  # or there is no such link
+        numbered(links, self._index)  # raises for an unknown link
 
         async def apply(node: str) -> None:
             shapes: dict[Shape, list[Sequence[str]]] = {}
@@ -522,12 +529,12 @@ class SshCluster(OnDisks):
                 raise one
 
     def _spared_ports(self) -> Sequence[int]:
-        """Of SSH, whoever speaks it."""
+        """Return the SSH ports of all hosts."""
         own = {machine.port for machine in self._machines.values()}
         return sorted(own | {one.host.port for one in self._remotes.values()})
 
     def _unshaped(self) -> list[str]:
-        """The hosts that cannot do it, each with the reasons."""
+        """Describe each host that cannot shape links, with the reasons."""
         lacking = {node: self._lacking(node).links for node in self.nodes}
         return [
             f"{self._remotes[node]}: {', and '.join(why)}"
@@ -588,7 +595,7 @@ class SshCluster(OnDisks):
         return await ClientHost.on(ours, log)
 
     def _visit(self, node: str) -> socket.socket:
-        """Start a process of clients on the node's host."""
+        """Start a client host process on the node's host, and return a socket to it."""
         remote, kind = self._remotes[node], self._machines[node].kind
         order = Order([upload.harness()], "splitbrain.harness.worlds.ssh.client_host")
         visit = program.insist(remote, lambda: program.begin(remote, lambda host: order, self._tell))

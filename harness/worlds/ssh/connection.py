@@ -1,6 +1,6 @@
-"""One host over SSH: a connection that is made anew when it is lost, and what goes over it.
+"""The SSH connection to one host, which is reopened when it is lost, and helpers for its channels.
 
-Everything here blocks: the cluster calls it on threads.
+All calls block, so the cluster makes them on threads.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ from splitbrain.harness.worlds.ssh import known_hosts
 from splitbrain.harness.worlds.ssh.host import Host
 
 CONNECT_SECONDS = 10.0
-"""For each step of a connection's making."""
+"""The timeout for each step of connecting."""
 _AGAIN_SECONDS = 5.0
-"""The same where it answered before: a run does not outlast a silent connection for long."""
+"""The shorter timeout for reconnecting, which must succeed before the host's watchdog ends the run."""
 _THREADS = 16
-"""For each host: calls that wait for one keep nobody from the others."""
+"""The size of each host's thread pool. With separate pools, a slow host does not block the others."""
 _CHUNK_BYTES = 1 << 16
 
 
 class Lost(Exception):
-    """The host cannot be reached now. The message says why."""
+    """An error raised when the host is unreachable for the moment."""
 
 
 class _UntrustedKey(Exception):
-    """The host's key is unknown, changed or revoked. The message has the remedy."""
+    """An error for a host key that is unknown, changed or revoked. The message has the remedy."""
 
 
 class _HostKeyCheck:
@@ -82,17 +82,17 @@ class _HostKeyCheck:
 
 
 class Remote:
-    """A host, for as long as the cluster is open."""
+    """The SSH connection to one host. It is opened on first use, and again after it is lost."""
 
     def __init__(self, node: str, host: Host) -> None:
         self.node = node
         self.host = host
         self.peer: str | None = None
-        """The address that this machine dialled, if it dialled the host itself."""
+        """The IP address that was dialled, or None if the route goes through a jump host or a proxy."""
         self.threads = ThreadPoolExecutor(_THREADS, node)
-        """For calls that wait for this host."""
+        """The thread pool for calls that block on this host."""
         self._answered = False
-        """Whether there ever was a connection."""
+        """Whether a connection has ever succeeded."""
         self._client: Any = None
         self._lock = threading.Lock()
         self._closed = False
@@ -106,8 +106,10 @@ class Remote:
     # --- The connection
 
     def transport(self) -> Any:
-        """The connection, a new one if the last is lost. SetupError if the host takes none, Lost if it does
-        not answer."""
+        """Return the paramiko transport, reconnecting if necessary.
+
+        Raises SetupError if authentication or the host key check fails, and Lost if the host is unreachable.
+        """
         with self._lock:
             if self._closed:
                 raise Lost("the cluster is closed")
@@ -119,7 +121,7 @@ class Remote:
             return self._client.get_transport()
 
     def drop(self) -> None:
-        """The connection says nothing any more: the next thing needs another."""
+        """Close an unresponsive connection, so that the next call reconnects."""
         with self._lock:
             self._hang_up()
 
@@ -185,7 +187,8 @@ class Remote:
         self.fail(why)
 
     def _way(self, host: Host) -> Any:
-        """A socket to the host's SSH server, by whichever way its settings say."""
+        """Return a socket to the host's SSH server: direct, through a jump host, or through a
+        ProxyCommand."""
         import paramiko
 
         if host.command is not None:
@@ -195,9 +198,9 @@ class Remote:
             way = before.get_transport().open_channel(
                 "direct-tcpip", (host.hostname, host.port), ("", 0), timeout=self._patience
             )
-            way.before = before  # it lives as long as what goes over it
+            way.before = before  # keep the jump host's client alive as long as the channel
             return way
-        # A name may have several addresses: a host that was found stays the same.
+        # A name may resolve to several machines, so reconnect to the same address.
         there = self.peer if host is self.host and self.peer is not None else host.hostname
         sock = socket.create_connection((there, host.port), timeout=self._patience)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -206,7 +209,7 @@ class Remote:
         return sock
 
     def dial(self, address: str, port: int) -> Any:
-        """A stream to a port of the host's, from the host itself. Raises OSError."""
+        """Open a forwarded TCP connection from the host to `address` and `port`. Raises OSError."""
         import paramiko
 
         try:
@@ -224,8 +227,8 @@ class Remote:
 
 
 def send(channel: Any, data: bytes) -> None:
-    """All of it. OSError if the connection is lost, for which paramiko has the word of an end that was
-    reached."""
+    """Send all of `data`. Raises OSError if the connection is lost; paramiko's EOFError becomes
+    ConnectionResetError."""
     try:
         channel.sendall(data)
     except EOFError as error:
@@ -233,18 +236,18 @@ def send(channel: Any, data: bytes) -> None:
 
 
 def close(channel: Any) -> None:
-    """Harmless if the connection is lost, or the channel closed."""
+    """Close the channel, ignoring errors from a lost connection."""
     with suppress(EOFError, OSError):
         channel.close()
 
 
 def as_socket(channel: Any) -> socket.socket:
-    """A socket that leads where the channel does, for who needs one: two threads carry what goes over it."""
+    """Return a socket that two threads relay to and from the channel."""
     ours, theirs = socket.socketpair()
     channel.settimeout(None)
 
     def carry_in() -> None:
-        with suppress(OSError):  # reset, or the other end has gone: the other direction tells
+        with suppress(OSError):  # the other direction reports the failure
             while data := theirs.recv(_CHUNK_BYTES):
                 send(channel, data)
         close(channel)

@@ -1,9 +1,10 @@
-"""What a host does not hear: packets from other nodes, dropped where they arrive.
+"""Cuts links on a host by dropping the packets that arrive from other nodes.
 
-A cut from a to b is b's host dropping all that comes from any address of a's. Each change is one transaction
-of the host's. SSH passes, whoever speaks it: over it come the harness, and its way to hosts behind others.
+For a cut from a to b, b's host drops everything from any of a's addresses. Each change is one transaction on
+the host. All SSH traffic passes, because it carries the harness's connections, including those to hosts
+behind this one.
 
-nftables does it where its library is; else iptables.
+It uses nftables if the library is installed, and otherwise iptables.
 """
 
 from __future__ import annotations
@@ -18,25 +19,25 @@ from splitbrain.harness.worlds.links.nft import Nftables, NftablesError
 from splitbrain.harness.worlds.ssh import iptables
 
 _NAME = "splitbrain_"
-"""How the name of a run's rules begins."""
+"""The prefix of the name of a run's table or chains."""
 _PLACE = ("raw", "PREROUTING")
-"""Where packets arrive, in iptables."""
+"""The iptables table and chain that see incoming packets."""
 _SILENCING = (("_deaf", _PLACE, "-i"), ("_dumb", ("raw", "OUTPUT"), "-o"))
-"""How the names of chains end that silence a host, where they are, and what tells the interface."""
+"""The iptables chains that disconnect a host: name suffix, (table, hook), and the interface option."""
 
 
 class Firewall(Protocol):
     def drop(self, senders: Sequence[str]) -> None:
-        """Drop what comes from these addresses, and nothing else. Raises OSError: nothing has changed."""
+        """Drop packets from `senders`, and from no other address. If this raises OSError, nothing changed."""
         ...
 
     def silence(self, silent: bool) -> None:
-        """Drop all that comes and goes but SSH, or none of it. Raises OSError."""
+        """Drop all traffic in both directions, except SSH and loopback, or stop doing so. Raises OSError."""
         ...
 
 
 def put_up(run: str, ports: Sequence[int]) -> Firewall:
-    """Rules of the run's own, which drop nothing yet. `ports`: of SSH. Raises OSError."""
+    """Install the run's rules, which drop nothing yet and exempt the SSH `ports`. Raises OSError."""
     try:
         return _Tables(run, ports)
     except OSError as lacking:  # no library
@@ -49,7 +50,7 @@ def put_up(run: str, ports: Sequence[int]) -> Firewall:
 
 
 def runs() -> list[str]:
-    """Those that have rules here."""
+    """Return the names of the runs that have rules on this host."""
     return sorted({run for kind in (_Tables, _Chains) for run in kind.runs()})
 
 
@@ -60,7 +61,7 @@ def take_down(run: str) -> None:
 
 
 class _Tables:
-    """By nftables: a table with a set of addresses for each version of IP."""
+    """A `Firewall` that uses an nftables table, with one set of addresses per IP version."""
 
     def __init__(self, run: str, ports: Sequence[int]) -> None:
         self._nft = Nftables()
@@ -121,7 +122,7 @@ class _Tables:
 
 
 class _Chains:
-    """By iptables."""
+    """A `Firewall` that uses iptables chains."""
 
     def __init__(self, run: str, ports: Sequence[int]) -> None:
         self._run, self._ports = run, ports

@@ -11,7 +11,7 @@ from splitbrain.harness.worlds import SetupError
 FILE_BYTES_MAX = 1 << 20
 LINE_LENGTH_MAX = 16_384
 NESTING_MAX = 16
-"""Of directories, includes and jump hosts. OpenSSH has the same limit for includes."""
+"""The deepest nesting of directories, includes and jump hosts. OpenSSH has the same limit for includes."""
 
 
 def read_text(path: Path) -> str:

@@ -43,9 +43,9 @@ class Entry:
 
     where: str
     user: str | None
-    """From `user@name`."""
+    """The user from `user@name`."""
     port: str | None
-    """From `name:port`."""
+    """The port from `name:port`."""
     groups: set[str] = field(default_factory=set)
     variables: Variables = field(default_factory=dict)
     options: Variables = field(default_factory=dict)

@@ -48,7 +48,8 @@ _YAML_START = re.compile(
 _YAML_NODES_MAX = 50_000
 _YAML_NESTING_MAX = 64
 _ITEMS_MAX = 100_000
-"""Of host entries and YAML keys. Ranges and aliases let a small file repeat them exponentially often."""
+"""The limit on host entries and YAML keys. Ranges and aliases let a small file repeat them exponentially
+often."""
 
 
 def parse(inventory: Inventory, path: Path, text: str) -> None:

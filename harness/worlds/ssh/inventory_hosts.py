@@ -96,7 +96,7 @@ class InventoryHosts:
 
 
 def _read_settings(variables: Variables, entry: Entry, *keys: str) -> Iterator[tuple[str, str]]:
-    """Yield each of these settings that has a value. Raises SetupError."""
+    """Yield (key, value) for each of the settings `keys` that has a value. Raises SetupError."""
     uses_ansible = any(name in variables for key in ("host", "user") for name in _VARIABLES[key]) or (
         entry.port is None and any(name in variables for name in _VARIABLES["port"])
     )
@@ -133,7 +133,8 @@ def _read_settings(variables: Variables, entry: Entry, *keys: str) -> Iterator[t
 
 
 def _to_target(name: str, entry: Entry, settings: Mapping[str, str]) -> openssh.Target:
-    """Order the options as Ansible does: ssh uses the first value of each."""
+    """Build the host's ssh arguments in Ansible's order, which matters because ssh uses the first value of
+    each."""
     where, configs = entry.where, []
 
     def parse(key: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""iptables, which every distribution has in some form."""
+"""Manages chains with iptables, the fallback that every distribution has in some form."""
 
 from __future__ import annotations
 
@@ -8,15 +8,16 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 _PORTS_MAX = 15
-"""In one rule."""
+"""The most ports that one multiport rule can match."""
 
 
 class Chain:
-    """A chain of ours at one place on the way of every packet, for each version of IP. It is written anew
-    with each change, and SSH passes, whoever speaks it."""
+    """An iptables chain, for IPv4 and IPv6, that every packet at one hook traverses. SSH traffic is
+    exempt."""
 
     def __init__(self, name: str, table: str, hook: str, ports: Sequence[int]) -> None:
-        """`hook`: the chain of the table from which packets come. `ports`: of SSH. Raises OSError."""
+        """Create an empty chain, and jump to it from the built-in chain `hook`. `ports` are SSH's. Raises
+        OSError."""
         self._name, self._table, self._ports = name, table, sorted(ports)
         self._rules: Sequence[tuple[str, str]] = []
         self._programs = ["iptables"]
@@ -27,7 +28,8 @@ class Chain:
             _call([program, "-w", "-t", table, "-I", hook, "-j", name])
 
     def write(self, rules: Sequence[tuple[str, str]]) -> None:
-        """Each with the address that it is about. Raises OSError: nothing has changed."""
+        """Replace all rules. Each comes with an address, which selects IPv4 or IPv6. On OSError, nothing
+        changed."""
         try:
             for program in self._programs:
                 self._replace(program, rules)
@@ -48,7 +50,7 @@ class Chain:
 
 
 def remove(name: str, table: str, hook: str) -> None:
-    """Remove such a chain, and the rule that leads there. No-op if there is none."""
+    """Remove a chain and the rule that jumps to it, if they exist."""
     for program in filter(shutil.which, ("iptables", "ip6tables")):
         if _does(program, table, "-F", name):
             _does(program, table, "-D", hook, "-j", name)

@@ -1,8 +1,7 @@
-"""Removes what runs left on hosts, and nothing else.
+"""Removes the leftovers of runs from hosts, and nothing else.
 
-A run that ends takes along all but the files that the next one needs again; one that is killed is cleaned up
-after by its keepers. Which hosts ever had a run of this user's is written down here, so that
-`splitbrain clean --machines` finds them.
+A run that ends removes everything except the upload cache. After a killed run, the watchdogs do that. This
+module records each host that the user has run on, so that `splitbrain clean --machines` can find it.
 """
 
 from __future__ import annotations
@@ -23,7 +22,8 @@ from splitbrain.harness.worlds.ssh.program import Order
 
 
 def _notebook() -> Path:
-    """A file for each host: several runs may write at once."""
+    """Return the directory of known hosts. It has one file per host, because several runs may write at
+    once."""
     return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state", "splitbrain/hosts")
 
 
@@ -32,7 +32,7 @@ def _page(host: Host) -> Path:
 
 
 def remember(host: Host) -> None:
-    """Once it has answered, and before anything is done to it. Raises OSError."""
+    """Record a host. Call this after it has responded, and before changing anything on it. Raises OSError."""
     page = _page(host)
     page.parent.mkdir(parents=True, exist_ok=True)
     new = page.with_name(f".{page.name}.{os.getpid()}")
@@ -41,8 +41,11 @@ def remember(host: Host) -> None:
 
 
 def clean(chosen: Sequence[Host] | None, tell: Callable[[str], None]) -> Iterator[str]:
-    """Remove it from these hosts, or from all that are known; tells each thing. SetupError for those that do
-    not answer."""
+    """Remove the leftovers from the `chosen` hosts, or from all recorded ones, and yield a description of
+    each.
+
+    Raises SetupError at the end if any host was unreachable.
+    """
     failures = []
     pages = sorted(_notebook().glob("*.json")) if chosen is None else map(_page, chosen)
     for number, page in enumerate(pages):

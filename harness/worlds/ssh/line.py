@@ -1,7 +1,7 @@
-"""The harness's end of the stream to a node's init, over one SSH connection after the other.
+"""The harness's end of the stream to a node's init, which survives SSH reconnections.
 
-It looks to `carrier.HarnessEnd` like a container's standard streams. That one's thread, which waits for what
-the init says, is also the one that notices a silent connection, and makes another.
+`framing.HarnessEnd` uses it like a container's standard streams. Its reading thread also sends heartbeats,
+detects a silent connection, and reconnects.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ _AGAIN_SECONDS = 0.2
 
 
 class Over(Exception):
-    """The run has ended on the host. The message says why."""
+    """An error raised when the run has already ended on the host. The message says why."""
 
 
 class Line:
-    """Implements `carrier.Stream`."""
+    """A `framing.Stream` to a host's watchdog that reconnects when its SSH connection is lost."""
 
     def __init__(
         self,
@@ -35,8 +35,10 @@ class Line:
         again: Callable[[], Program],
         note: Callable[[str], None],
     ) -> None:
-        """`program` leads to the run's keeper, and so does what `again` gives, which may raise Over. `note`
-        hears what went wrong."""
+        """`program` is the first relay to the watchdog. `again` opens a new one, or raises Over.
+
+        `note` receives messages about connection problems.
+        """
         self._remote = remote
         self._again = again
         self._note = note
@@ -44,11 +46,11 @@ class Line:
         self._line = Lasting()
         self._channel: Any = None
         self._heard = self._signed = 0.0
-        """When there was a sign from the host, and when one was given, on this machine's clock."""
+        """The local times at which data was last received, and at which a heartbeat was last sent."""
         self._received = b""
         self._closing = self._lost = False
         self.why = ""
-        """Why it has ended, if anybody knows."""
+        """The reason why the stream ended, if it is known."""
         self._take_up(program)
 
     def read(self, count: int) -> bytes:
@@ -63,7 +65,7 @@ class Line:
             self._speak()
 
     def close(self) -> None:
-        """The init sees the end of its stream, and ends. Idempotent."""
+        """Send EOF to the init, which makes it exit. Idempotent."""
         with self._lock:
             if not self._closing:
                 self._closing = True
@@ -71,7 +73,7 @@ class Line:
                 self._speak()
 
     def end(self) -> None:
-        """Close it, and wait until nothing is left there."""
+        """Close the stream, and wait until the watchdog has cleaned up the host."""
         self.close()
         try:
             while True:
@@ -80,7 +82,8 @@ class Line:
             close(self._channel)
 
     def _receive(self) -> bytes:
-        """What comes next. EOFError if nothing ever will."""
+        """Block until new data arrives, reconnecting if necessary. Raises EOFError once the stream has
+        ended."""
         while self._line.ended is None and not self._lost:
             data = self._hear()
             with self._lock:
@@ -92,7 +95,7 @@ class Line:
             if heard:
                 return heard
             if time.monotonic() - self._heard > watchdog.SILENT_SECONDS:
-                self._remote.drop()  # it would be in the way of another
+                self._remote.drop()  # the dead connection would be reused otherwise
                 data = b""
             if data == b"":
                 self._reconnect()
@@ -105,7 +108,7 @@ class Line:
         self._note(f"{self._remote}: {what}")
 
     def _hear(self) -> bytes | None:
-        """What the connection brings: nothing if it has ended, None if it is silent."""
+        """Read from the SSH channel. Return b"" if it has closed, and None on a timeout."""
         try:
             data: bytes = self._channel.recv(_CHUNK_BYTES)
         except TimeoutError:
@@ -121,11 +124,14 @@ class Line:
             try:
                 send(self._channel, data)
             except OSError:
-                close(self._channel)  # half a frame may be there: who listens dials anew
+                close(self._channel)  # a partial frame may have been sent; the reader reconnects
 
     def _reconnect(self) -> None:
-        """Whatever may be in the way, try until the keeper must have given up, too: a connection that breaks
-        while it is made may look like a host that refuses."""
+        """Try to reconnect until the watchdog must have given up.
+
+        SetupError is retried too, because a connection that breaks during the handshake can look like a
+        refusal.
+        """
         close(self._channel)
         began = time.monotonic()
         while True:

@@ -1,8 +1,8 @@
-"""Packets that the kernel holds until a thread of ours says what becomes of them: netfilter's queues.
+"""Shapes links in user space with netfilter's packet queues, for hosts without netem.
 
-For hosts without netem. Rules of iptables put what goes to an address into a queue, of which there is one for
-each shape. The kernel tells of each packet over netlink (linux/netfilter/nfnetlink_queue.h), and sends it on
-when it gets its verdict. When this process ends, what waits is lost, and the rules let everything pass.
+iptables rules put outgoing packets into a queue by destination address, with one queue per shape. The kernel
+reports each packet over netlink (linux/netfilter/nfnetlink_queue.h), and holds it until a thread here sends a
+verdict. If this process exits, the held packets are lost and the rules let all others pass.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from splitbrain.harness.worlds.ssh import iptables
 
 _PLACE = ("splitbrain_queues", "mangle", "POSTROUTING")
 _QUEUES = range(0x5B11, 0x5B20)
-"""Their numbers: ours are to be nobody else's."""
+"""The queue numbers, chosen so that other programs are unlikely to use them."""
 _COPY = 0x5B11
-"""The mark of copies, which are not to be held again."""
+"""The packet mark on duplicates, which keeps them from being queued again."""
 
 _PACKETS_MAX = 100_000
-"""Of what a queue holds; the kernel drops the rest, and nobody would have asked for that."""
+"""The packet limit of a queue. It is high because overflow would cause loss that no fault asked for."""
 _BUFFER_BYTES = 8 << 20
 _MESSAGE_BYTES_MAX = 1 << 17
 
@@ -46,29 +46,30 @@ _DROP, _ACCEPT = 0, 1
 
 
 class _Held(NamedTuple):
-    """What happens at some time."""
+    """The scheduled release of a held packet, or the sending of its duplicate."""
 
     due: float
     number: int
-    """Packets that are due at the same time keep their order."""
+    """A tie-breaker that keeps packets with the same due time in order."""
     queue: int
     packet: int
-    """As the kernel knows it there."""
+    """The kernel's id of the packet in its queue."""
     wrong: bytes | None
-    """What takes its place, if it is damaged; or, if it has gone already,"""
+    """The corrupted contents that replace the packet's, or None."""
     copy: bytes | None
+    """The contents to send as a duplicate, or None if this releases the original."""
 
 
 class Queues:
-    """Holds packets to some addresses, for as long as this process lives."""
+    """A shaper that holds outgoing packets in netfilter queues, for as long as this process lives."""
 
     def __init__(self, ports: Sequence[int]) -> None:
-        """`ports`: of SSH, which is never held. Raises OSError where there is no iptables, or no such
-        queue."""
+        """`ports` are SSH's, and are exempt. Raises OSError if iptables or netfilter queues are
+        unavailable."""
         self._shapes: dict[int, Shape] = {}
-        """By the numbers of queues."""
+        """The shape of each queue, by queue number."""
         self._passages: dict[tuple[int, bytes], Passage] = {}
-        """Of each queue, to each address."""
+        """The model of each link, by queue number and destination address."""
         self._kernel = _bound()
         self._waiting: list[_Held] = []
         self._numbers = itertools.count()
@@ -77,7 +78,7 @@ class Queues:
         self._thread.start()
 
     def shape(self, shapes: Sequence[tuple[Mapping[str, Any], Sequence[Sequence[str]]]]) -> None:
-        """As `shaping.Shaper.shape`. Raises OSError."""
+        """Apply `shapes` (see `shaping.Shapes`), and unshape all other destinations. Raises OSError."""
         if len(shapes) > len(_QUEUES):
             raise OSError(f"there can be {len(_QUEUES)} shapes at a time, and not {len(shapes)}")
         rules = []
@@ -127,11 +128,11 @@ class Queues:
         if held.copy is None:
             self._judge(held.queue, held.packet, _ACCEPT, held.wrong)
         else:
-            with suppress(OSError):  # there is no way any more
+            with suppress(OSError):  # the route is gone
                 _send(held.copy)
 
     def _judge(self, queue: int, packet: int, verdict: int, content: bytes | None = None) -> None:
-        """`content`: what it holds from now on, if that is something else."""
+        """Send the kernel the verdict on a packet. `content`, if given, replaces the packet's bytes."""
         said = {_VERDICT_HEADER: struct.pack("!II", verdict, packet)}
         if content is not None:
             said[_PAYLOAD] = content
@@ -140,7 +141,7 @@ class Queues:
 
 
 def missing() -> str | None:
-    """Why packets cannot be held here; None if they can. Only for a network that is nobody else's."""
+    """Return why netfilter queues are unavailable, or None. Call this only in a private network namespace."""
     try:
         chain = iptables.Chain(*_PLACE, [22])
         chain.write([("192.0.2.1", f"-d 192.0.2.1 -j NFQUEUE --queue-num {_QUEUES[0]} --queue-bypass")])
@@ -151,12 +152,12 @@ def missing() -> str | None:
 
 
 def take_down() -> None:
-    """Have everything pass. No-op if it does."""
+    """Remove the rules that queue packets, if there are any."""
     iptables.remove(*_PLACE)
 
 
 def _send(packet: bytes) -> None:
-    """As it is, with its own headers."""
+    """Send a complete IP packet through a raw socket, marked as a duplicate."""
     six = packet[0] >> 4 == 6
     family, address = (socket.AF_INET6, packet[24:40]) if six else (socket.AF_INET, packet[16:20])
     with socket.socket(family, socket.SOCK_RAW, socket.IPPROTO_RAW) as sock:
@@ -165,7 +166,7 @@ def _send(packet: bytes) -> None:
 
 
 def _bound() -> socket.socket:
-    """A way to the kernel, which tells there of what comes into our queues. Raises OSError."""
+    """Return a netlink socket that is bound to all of `_QUEUES`. Raises OSError."""
     kernel = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
     kernel.bind((0, 0))
     kernel.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _BUFFER_BYTES)
@@ -194,7 +195,7 @@ def _message(kind: int, queue: int, attributes: Mapping[int, bytes], flags: int 
 
 
 def _parsed(message: bytes) -> tuple[int, dict[int, bytes]]:
-    """Its kind and its attributes."""
+    """Return the type and the attributes of a netlink message."""
     length, kind = struct.unpack_from("=IH", message)
     attributes, at = {}, 20
     while at < length:

@@ -1,16 +1,15 @@
-"""A node of the `ssh` world: pid 1 of all that runs there, and what can be done to its host.
+"""The init of a node in the `ssh` world, and the faults that it can inject into its host.
 
-It is the init of the `netns` world, in a pid namespace of its own and in the host's own network. So a kill
-reaches everything that the system left behind, and nothing else of the host's. On top of what `node.init`
-knows there are
+It runs `node.init` in a new pid namespace, but in the host's own network. A kill therefore reaches everything
+that the system has started, and nothing else on the host. It adds these requests:
 
-    {"op": "cut", "from": [address, ...]}                          drop all that comes from there
-    {"op": "shape", "shapes": [...]}                               as `shaping.Shapes` has them
-    {"op": "date", "offset": seconds}                              set the host's own clock off
-    {"op": "knock", "doors": [[address, port], ...]}               refused with addresses that are closed
-    {"op": "write", "path": path, "data": base64, "more": bool}    write a file, or the next piece of it
+    {"op": "cut", "from": [address, ...]}                          drop all packets from these addresses
+    {"op": "shape", "shapes": [...]}                               see `shaping.Shapes`
+    {"op": "date", "offset": seconds}                              offset the host's own clock
+    {"op": "knock", "doors": [[address, port], ...]}               fails with the unreachable addresses
+    {"op": "write", "path": path, "data": base64, "more": bool}    write a file, or append a chunk to it
 
-and what `power.Machine` knows, if it has a disk that can be harmed.
+With disk faults enabled, it also handles the requests of `power.Machine`.
 """
 
 from __future__ import annotations
@@ -38,8 +37,10 @@ _LOOPBACK, _LINK_LOCAL = ("127.", "::1"), "fe80"
 
 
 def live(run: str, home: str, ports: list[int], disk: bool) -> NoReturn:
-    """Be the init until the harness is gone; all that it damaged is whole then. `ports`: of SSH. `disk`:
-    whether its disk can be harmed, and its power cut."""
+    """Run the init until the harness disconnects, then heal the host and exit.
+
+    `ports` are SSH's, and are exempt from faults. `disk` enables disk and power faults.
+    """
     linux.unshare(linux.CLONE_NEWNS)
     linux.mount("none", "/", None, linux.MS_REC | linux.MS_PRIVATE)
     linux.mount("proc", "/proc", "proc")
@@ -50,14 +51,14 @@ def live(run: str, home: str, ports: list[int], disk: bool) -> NoReturn:
 
 
 def heal(run: str) -> None:
-    """Undo what a node's init did to the host, if it could not do so itself."""
+    """Remove the run's cuts and shapes from the host, and restore its clock. Safe to repeat."""
     firewall.take_down(run)
     shaping.take_down()
     own_clock.put_right()
 
 
 class _Damage:
-    """Implements `node.init.Damage`."""
+    """The handler of the `ssh` world's fault requests. Implements `node.init.Damage`."""
 
     def __init__(self, run: str, ports: list[int], disk: bool) -> None:
         self._run = run
@@ -97,7 +98,7 @@ class _Damage:
 
 
 def _closed(doors: list[tuple[str, int]]) -> list[str]:
-    """Those addresses to which no way leads from here."""
+    """Try to connect to each (address, port), and return the addresses that are unreachable."""
 
     def knock(door: tuple[str, int]) -> str | None:
         try:
@@ -117,7 +118,7 @@ def _write(path: Path, data: bytes, more: bool) -> None:
 
 
 def addresses() -> list[str]:
-    """All by which others may know this host."""
+    """Return this host's IPv4 and IPv6 addresses, except loopback and IPv6 link-local ones."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         room = bytearray(_INTERFACE_BYTES * 1024)
         given = (ctypes.c_char * len(room)).from_buffer(room)

@@ -28,7 +28,8 @@ Settings = Mapping[str, list[str]]
 
 _TIMEOUT_SECONDS = 20
 _HOPS_MAX = 64
-"""For one host. ProxyCommands that name several new hosts each would branch without end."""
+"""The most jump hosts for one host. ProxyCommands that name several new hosts each would branch without
+end."""
 _CONFIGS = ("~/.ssh/config", "/etc/ssh/ssh_config")
 _NO_LOOKUPS = {"canonicalizehostname": "no", "canonicalizepermittedcnames": "none"}
 _FLAGS = "1246AaCfGgKkMNnqsTtVvXxYyB:b:c:D:E:e:F:I:i:J:L:l:m:O:o:P:p:Q:R:S:W:w:"
@@ -39,7 +40,7 @@ _DESTINATION = re.compile(
         (?::(?P<port>[0-9]+))?""",
     re.VERBOSE,
 )
-"""An IPv6 address needs brackets if a port follows."""
+"""The syntax `[user@]name[:port]`. An IPv6 address needs brackets if a port follows."""
 
 
 class JumpLoop(SetupError):
@@ -115,7 +116,8 @@ def parse_arguments(words: Sequence[str]) -> tuple[list[str], Path | None, list[
 
 
 class Resolver(ExitStack):
-    """Turns targets into hosts, and records the bastions on their routes. Use it in a `with` statement."""
+    """A resolver of targets to hosts, which records the bastions on their routes. Use it in a `with`
+    statement."""
 
     def __init__(self, notes: list[str], *, may_query_dns: bool) -> None:
         super().__init__()

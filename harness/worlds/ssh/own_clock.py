@@ -1,8 +1,8 @@
-"""A host's own clock, set as `date --set` does it: for machines that are there for the run alone.
+"""Sets a host's own clock, as `date --set` does. Use this only on machines that are dedicated to the run.
 
-Everything on the host goes by it then: the kernel, its timers and the times of files, on any processor. What
-the time would be is noted where it outlives this process, so that whoever heals the host can set it right.
-Whoever keeps the host's time meanwhile (NTP) may set it right earlier, which the readings show.
+It affects everything on the host, including kernel timers and file times, and works on any architecture. The
+true time is recorded in a file, so that any process that heals the host can restore it. NTP may correct the
+clock earlier, which the clock readings then show.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ from contextlib import suppress
 from pathlib import Path
 
 _NOTE = Path("/run/splitbrain/clock")
-"""Nanoseconds from the host's start to 1970, as they were before anything was set."""
+"""The file with the host's true boot time, in nanoseconds since 1970, recorded before the first change."""
 _FIRST = {"uts": 0xEFFFFFFE, "pid": 0xEFFFFFFC}
-"""The kernel's numbers of the namespaces that it begins with."""
+"""The inode numbers of the kernel's initial namespaces."""
 
 _CAP_SYS_TIME = 25
 
 
 def missing() -> str | None:
-    """Why it cannot be set, and what to do; None if it can."""
+    """Return why the host's clock cannot be set, with the remedy, or None if it can."""
     if any(os.stat(f"/proc/self/ns/{kind}").st_ino != number for kind, number in _FIRST.items()):
         return "this is a container, and its clock is that of the machine below it: leave out --clocks"
     rights = next(line for line in Path("/proc/self/status").read_text().splitlines() if "CapEff" in line)
@@ -35,14 +35,14 @@ def _boot_ns() -> int:
 
 
 def set_off(seconds: float) -> None:
-    """Have it be off by so much. Raises OSError."""
+    """Set the host's clock to the true time plus `seconds`. Raises OSError."""
     if not _NOTE.exists():
         _NOTE.write_text(str(_boot_ns()))
     _set(round(seconds * 1e9))
 
 
 def put_right() -> None:
-    """If it was ever set off."""
+    """Restore the true time, if the clock was changed."""
     with suppress(FileNotFoundError):
         _set(0)
         _NOTE.unlink()

@@ -1,7 +1,7 @@
-"""A program of ours on a host: how it gets there, and how it is spoken with.
+"""Uploads and starts one of splitbrain's programs on a host, and communicates with it.
 
-Each is started by `boot`, whose text goes ahead of it. What it says first, and why it ended, is told in
-sentences with a remedy, where the host lacks something.
+Every program is started by `boot`, whose source is sent first. If it fails because the host lacks something,
+its last line of stderr becomes a SetupError with a remedy.
 """
 
 from __future__ import annotations
@@ -23,30 +23,31 @@ from splitbrain.harness.worlds.ssh.upload import Folder
 _Result = TypeVar("_Result")
 
 ANSWER_SECONDS = 60.0
-"""How long a step of a host's may take before it says anything."""
+"""The default timeout for each response from a host."""
 _AGAIN_SECONDS = 0.2
 _CHUNK_BYTES = 1 << 16
 _READ_BOOT = 'exec(eval(open(0, "rb", 0, closefd=False).readline()))'
 _TOLD_BYTES = 1_000_000
-"""What is larger than this may take long enough to be told of."""
+"""The size above which an upload is reported to the user, because it may take a while."""
 
 
 @dataclass(frozen=True)
 class Order:
-    """What is to be on a host, and what is to run there."""
+    """The directories to upload to a host, and the module to run there."""
 
     folders: Sequence[Folder]
     main: str | None = None
-    """A module of the first folder: its `main` takes over."""
+    """The module, in the first directory, whose `main` function is run. None only uploads."""
     arguments: Any = None
-    """What it is told: JSON."""
+    """The argument for `main`. It must be serializable as JSON."""
 
 
 class Program:
-    """Speaks JSON in lines, and then whatever the two agree on."""
+    """A remote process on an SSH channel. It speaks JSON lines at first, and then its own protocol."""
 
     def __init__(self, remote: Remote, patience: float | None = None) -> None:
-        """Start `boot`. `patience`: for each answer, in seconds. Raises Lost, SetupError."""
+        """Start Python on the host, ready for `boot`. `patience` is the response timeout. Raises Lost or
+        SetupError."""
         import paramiko
 
         self._remote = remote
@@ -68,18 +69,18 @@ class Program:
             self._ended()
 
     def hear(self) -> Any:
-        """What the next line says."""
+        """Read one line, and decode it as JSON."""
         return json.loads(self._line())
 
     def hear_first(self) -> Any:
-        """The same of the first line, whatever a login shell said before."""
+        """Read and decode `boot`'s first line, skipping any output of a login shell."""
         mark = boot.MARK.encode()
         while not (line := self._line()).startswith(mark):
             pass
         return json.loads(line.removeprefix(mark))
 
     def _line(self) -> bytes:
-        """Raises Lost; SetupError, with the program's complaint, if it has ended."""
+        """Read one line. Raises Lost, or SetupError with the program's error message if it has exited."""
         while b"\n" not in self._unread:
             try:
                 data = self.channel.recv(_CHUNK_BYTES)
@@ -92,7 +93,7 @@ class Program:
         return line
 
     def end(self) -> None:
-        """Wait until the program has ended. SetupError, with its complaint, if it did not succeed."""
+        """Wait for the program to exit. Raises SetupError with its error message if it failed."""
         try:
             while self.channel.recv(_CHUNK_BYTES):
                 pass
@@ -103,7 +104,7 @@ class Program:
         close(self.channel)
 
     def read(self, count: int) -> bytes:
-        """So many bytes. EOFError if the program has ended."""
+        """Read exactly `count` bytes. Raises EOFError if the program has exited."""
         while len(self._unread) < count:
             data = self.channel.recv(_CHUNK_BYTES)
             if not data:
@@ -113,7 +114,7 @@ class Program:
         return data
 
     def rest(self) -> bytes:
-        """What came after the last line."""
+        """Return and clear the bytes that were received after the last line."""
         rest, self._unread = self._unread, b""
         return rest
 
@@ -135,7 +136,7 @@ def begin(
     tell: Callable[[str], None],
     patience: float | None = None,
 ) -> Program:
-    """Begin a program on the host, as `plan` orders once it knows what `boot` says of it."""
+    """Start a program on the host. `plan` gets `boot`'s description of the host, and returns what to run."""
     program = Program(remote, patience)
     try:
         program.write(repr(Path(boot.__file__).read_text()).encode() + b"\n")
@@ -156,8 +157,8 @@ def begin(
 
 
 def insist(remote: Remote, attempt: Callable[[], _Result]) -> _Result:
-    """Repeat what a lost connection has interrupted, for as long as the run lasts without one. SetupError if
-    it stays away."""
+    """Call `attempt`, and retry it after a lost connection. Raises SetupError once the watchdog would give
+    up."""
     deadline = time.monotonic() + watchdog.GONE_SECONDS
     while True:
         try:
@@ -169,13 +170,13 @@ def insist(remote: Remote, attempt: Callable[[], _Result]) -> _Result:
 
 
 def _command(host: Host) -> str:
-    """Runs `boot` as root, once its text has come in a line."""
+    """Return the shell command that reads `boot`'s source from one line of stdin, and runs it as root."""
     python = f"{shlex.quote(host.python)} -I -S -c '{_READ_BOOT}' splitbrain $SSH_CONNECTION"
     return f"sh -c {shlex.quote(f'test $(id -u) = 0 && exec {python}; exec sudo -n {python}')}"
 
 
 def _with_remedy(words: str, user: str) -> str:
-    """What a host has complained of, and what to do."""
+    """Return a host's error message, with a remedy if the cause is a known one."""
     if "have a tty" in words:
         return (
             f"its sudo wants a terminal ({words}): echo 'Defaults:{user} !requiretty' | "

@@ -1,14 +1,14 @@
-"""A stream of bytes that outlasts its connections: one end of it, without any I/O.
+"""One end of a byte stream that survives the loss of its connection. It does no I/O itself.
 
-Each end keeps what it sends until the other says that it has it. On every new connection each end first says
-how much it has, and the rest is sent again. So nothing is lost and nothing comes twice, whatever became of
-the connections before (`tests/harness/worlds/ssh/test_resumable_stream.py`).
+Each end keeps the data that it has sent until the peer acknowledges it. On a new connection, each end first
+reports how much it has received, and the peer resends the rest. No byte is therefore lost or duplicated
+(`tests/harness/worlds/ssh/test_resumable_stream.py`).
 
-On a connection, after the eight bytes with which each end says how much it has:
+A connection starts with each end's eight-byte count of received bytes. These frames follow:
 
-    a length of four bytes, and so many bytes of the stream
-    a length of 0, and eight bytes: how much has arrived by now; a sign of life, too
-    a length of all ones, a length, and so many bytes: the stream ends, and why
+    a four-byte length, and that many bytes of the stream
+    a length of 0, and an eight-byte count of received bytes: an acknowledgement and a heartbeat
+    a length of all ones, a second length, and that many bytes: the end of the stream, with the reason
 """
 
 from __future__ import annotations
@@ -20,31 +20,35 @@ _PIECE_BYTES_MAX = 1 << 16
 
 
 class Lasting:
-    """Bytes go in by `send` and `hear`; what is to be written to the connection comes out of `take`."""
+    """One end of a resumable stream.
+
+    Pass outgoing data to `send`, and bytes from the connection to `hear`. Write the result of `take` to the
+    connection.
+    """
 
     def __init__(self) -> None:
         self.ended: str | None = None
-        """Why the other end has ended the stream, once it has."""
+        """The peer's reason for ending the stream, or None if it has not ended it."""
         self._received = 0
-        """Bytes of the stream, as all counts here."""
+        """The number of stream bytes received. Like all counts here, it excludes framing."""
         self._kept = bytearray()
-        """What was sent, and may not have arrived."""
+        """The data that was sent but is not yet acknowledged."""
         self._arrived = 0
-        """How much was sent before that."""
+        """The number of bytes that the peer has acknowledged."""
         self._why: str | None = None
-        """Why this end has ended the stream, if it has."""
+        """This end's reason for ending the stream, or None if it has not ended it."""
         self._unread = b""
         self._greeted = False
-        """Whether the other end has said on this connection how much it has."""
+        """Whether the peer has sent its received count on the current connection."""
         self._out = bytearray()
 
     @property
     def waiting(self) -> int:
-        """How many bytes are kept until they are known to have arrived."""
+        """The number of unacknowledged bytes."""
         return len(self._kept)
 
     def connect(self) -> None:
-        """There is a new connection."""
+        """Reset the framing for a new connection, and queue the received count."""
         self._unread = b""
         self._greeted = False
         self._out = bytearray(self._received.to_bytes(COUNT_BYTES, "big"))
@@ -55,23 +59,23 @@ class Lasting:
             self._say(data)
 
     def end(self, why: str = "") -> None:
-        """Nothing more is sent."""
+        """End the stream in this direction, and tell the peer the reason."""
         self._why = why
         if self._greeted:
             self._say_end()
 
     def give_sign(self) -> None:
-        """Tell the other end how much has arrived, and that this one is there."""
+        """Queue a heartbeat, which also acknowledges the received bytes."""
         if self._greeted:
             self._out += (0).to_bytes(LENGTH_BYTES, "big") + self._received.to_bytes(COUNT_BYTES, "big")
 
     def take(self) -> bytes:
-        """What is to be written to the connection now."""
+        """Return and clear the bytes that must be written to the connection."""
         out, self._out = bytes(self._out), bytearray()
         return out
 
     def hear(self, data: bytes) -> bytes:
-        """What of the stream is new in what the connection brought."""
+        """Process bytes from the connection, and return the new stream data in them."""
         self._unread += data
         if not self._greeted:
             if len(self._unread) < COUNT_BYTES:
@@ -91,7 +95,8 @@ class Lasting:
             self._say_end()
 
     def _next(self) -> bytes | None:
-        """The next piece, if it is there as a whole. Of what is no piece of the stream, none."""
+        """Consume the next frame and return its data, b"" for a control frame, or None if it is
+        incomplete."""
         if len(self._unread) < LENGTH_BYTES:
             return None
         length = int.from_bytes(self._unread[:LENGTH_BYTES], "big")

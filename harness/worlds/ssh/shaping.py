@@ -1,8 +1,8 @@
-"""What happens on the way from a host to others: packets that do not go their ordinary way.
+"""Shapes the links from a host to other nodes.
 
-A shape of the link from a to b is a's, and chosen by b's addresses. The kernel's netem does it, if it is
-there: an interface gets a queue for each shape (`worlds.netem`), and filters. Else packets are held until
-they are due (`nfqueue`). SSH is never shaped.
+The link from a to b is shaped on a's host, by b's addresses. If the kernel has netem, each interface gets a
+queue per shape (`links.netem`) and filters that choose the queue. Otherwise packets are held in user space
+until they are due (`nfqueue`). SSH traffic is never shaped.
 """
 
 from __future__ import annotations
@@ -20,17 +20,19 @@ from splitbrain.harness.worlds.shapes import PROTOCOLS, Protocol
 from splitbrain.harness.worlds.ssh import nfqueue
 
 WAYS = 2
-"""In which it can be done: `lacking` tells of each."""
+"""The number of shaping mechanisms. A host for which `lacking` returns this many reasons cannot shape."""
 
 _HANDLE = netem.handle_of("splitbrain")
 
 Shapes = Sequence[tuple[Mapping[str, Any], Sequence[Sequence[str]]]]
-"""Each shape, as the fields of `worlds.Shape`, and where it holds: the addresses of each receiver."""
+"""The fields of each `worlds.Shape`, with the address list of each receiver that it applies to."""
 
 
 def lacking() -> Sequence[str]:
-    """Why this host cannot do it by netem, and why not by queues: both, or the first, or nothing at all.
-    Tried out in a network of its own."""
+    """Return why netem is unavailable and, if so, why netfilter queues are. The list is empty if netem works.
+
+    The test runs in a child process with a private network namespace.
+    """
     read, write = os.pipe()
     child = os.fork()
     if child == 0:
@@ -50,16 +52,17 @@ def lacking() -> Sequence[str]:
 
 
 class Shaper:
-    """Does it for as long as this process lives."""
+    """A shaper of this host's outgoing packets, which uses netem if possible and otherwise netfilter
+    queues."""
 
     def __init__(self, ports: Sequence[int]) -> None:
-        """`ports`: of SSH."""
+        """`ports` are SSH's, and are exempt from shaping."""
         self._ports = ports
         self._has_netem = not lacking()
         self._queues: nfqueue.Queues | None = None
 
     def shape(self, shapes: Shapes) -> None:
-        """Shape what goes there, and nothing else. Raises OSError."""
+        """Apply `shapes`, and unshape all other destinations. Raises OSError."""
         by_netem = self._has_netem and self._by_netem(shapes)
         if self._queues is None and not by_netem:
             self._queues = nfqueue.Queues(self._ports)
@@ -67,7 +70,8 @@ class Shaper:
             self._queues.shape([] if by_netem else shapes)
 
     def _by_netem(self, shapes: Shapes) -> bool:
-        """Whether it takes them: of several on one interface it may refuse some."""
+        """Try to apply the shapes with netem, and return whether it worked. It may refuse some
+        combinations."""
         queues, chosen = netem.Queues(_HANDLE), []
         for shape, addresses in ((shape, one) for shape, receivers in shapes for one in receivers):
             reached = {address: interface for address in addresses if (interface := _interface(address))}
@@ -85,13 +89,13 @@ class Shaper:
 
 
 def take_down() -> None:
-    """Make everything ordinary, whoever had shaped it."""
+    """Remove all of splitbrain's shaping from this host, whichever run installed it."""
     netem.take_down(_HANDLE)
     nfqueue.take_down()
 
 
 def _interface(address: str) -> str | None:
-    """By which this host reaches the address, if it does."""
+    """Return the interface through which this host routes to the address, or None if there is no route."""
     done = subprocess.run(
         ["ip", "-json", "route", "get", address], capture_output=True, text=True, check=False
     )

@@ -19,7 +19,8 @@ from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.ssh.host_files import NESTING_MAX, check_count, check_length, read_text
 
 _LINES_MAX = 100_000
-"""With all includes. A few files that include each other several times expand exponentially."""
+"""The limit on lines, counting includes. A few files that include each other repeatedly expand
+exponentially."""
 _DIRECTIVE = re.compile(r"\s*([^\s=#]+)\s*=?\s*(.*)")
 _WORD = re.compile(r"""(?:\\.?|"(?:\\.|[^"\\])*+"|'(?:\\.|[^'\\])*+'|[^\s"'\\])++""")
 _QUOTED = re.compile(r"""\\([\\"' ])|"((?:\\.|[^"\\])*+)"|'((?:\\.|[^'\\])*+)'""")
@@ -31,9 +32,9 @@ class Directive:
 
     where: str
     keyword: str
-    """In lower case."""
+    """The line's keyword, in lower case."""
     text: str
-    """The rest of the line."""
+    """The rest of the line after the keyword."""
     enclosing: tuple[Directive, ...]
     """The `Host` and `Match` lines that must all match for this line to have an effect."""
 

@@ -1,4 +1,5 @@
-"""Removes from a host all that is ours, unless a run has it: tells what, as JSON, or why not."""
+"""Removes all of splitbrain's files and rules from a host, and lists them as JSON. Fails if a run is using
+it."""
 
 from __future__ import annotations
 

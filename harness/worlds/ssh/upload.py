@@ -1,12 +1,12 @@
-"""What goes to a host: folders named by what is in them, so that each goes there once.
+"""The directories that are uploaded to hosts. Each is named by a hash, so that it is uploaded only once.
 
-    harness      our own programs there: `boot` starts them
+    harness      the programs that `boot` starts
     impl         this project's agent
     libraries    the Python packages that the system declares
-    client.*     what somebody's client imports, there behind a node's links
+    client.*     a package that a client imports when it runs on the host
 
-Hosts need no Internet. Where one has this machine's kind of Python, it gets the files that are installed
-here; otherwise pip gets wheels for it, here.
+Hosts need no Internet access. A host whose Python is compatible with this machine's gets the installed files.
+For any other, pip downloads matching wheels on this machine.
 """
 
 from __future__ import annotations
@@ -37,15 +37,15 @@ _packing = threading.Lock()
 
 @dataclass(frozen=True)
 class Folder:
-    """What is to be in a folder on a host."""
+    """A directory to upload to a host's cache."""
 
     name: str
-    """Kind, and digest of the contents."""
+    """The directory's kind, followed by a hash of its contents."""
     pack: Callable[[], bytes]
-    """Makes a compressed tar of them."""
+    """A function that creates a compressed tar of the contents."""
 
     def packed(self) -> bytes:
-        """That tar. Hosts that are alike ask for it at the same time: it is made once."""
+        """Return the compressed tar. It is created only once, even if several hosts need it concurrently."""
         with _packing:
             if self.name not in _packed_once:
                 _packed_once[self.name] = self.pack()
@@ -57,12 +57,12 @@ class Folder:
 
 
 def harness() -> Folder:
-    """Our own programs there."""
+    """Return the directory with the harness's own modules."""
     return _own("harness")
 
 
 def agent() -> Folder:
-    """The agent alone, without what it imports."""
+    """Return the directory with this project's agent, without its dependencies."""
     return _own("impl")
 
 
@@ -73,7 +73,7 @@ def _own(package: str) -> Folder:
 
 
 def _of_files(kind: str, files: Sequence[tuple[str, str]]) -> Folder:
-    """Of files here, and their names there."""
+    """Return a directory of the given (local path, path in the directory) pairs."""
     return Folder(f"{kind}-{bundle.fingerprint([path for path, _ in files])}", lambda: _packed(files))
 
 
@@ -136,7 +136,7 @@ def _get_available_wheels(kind: Mapping[str, Any], pins: Mapping[str, str], fold
 
 
 def _is_ours(kind: Mapping[str, Any]) -> bool:
-    """Whether what is installed here runs there."""
+    """Return whether packages that are installed on this machine run on a host of this kind."""
     libc, version = platform.libc_ver()
     return (
         kind["implementation"] == sys.implementation.cache_tag
@@ -159,14 +159,14 @@ def _packed(files: Iterable[tuple[str, str]]) -> bytes:
 
 
 def _get_wheels(kind: Mapping[str, Any], wanted: Sequence[str], folder: str) -> None:
-    """Have pip get them, with what they need, and unpack them."""
+    """Download the wheels and their dependencies with pip, and unpack them into `folder`."""
     major, minor = kind["python"]
     libc, version = kind["libc"]
     if libc == "glibc":
         newest = _numbers(version)[1]
         platforms = [f"manylinux_2_{number}_{kind['machine']}" for number in range(newest, 4, -1)]
         platforms.append(f"manylinux2014_{kind['machine']}")
-    else:  # Python does not tell which musl it is
+    else:  # Python does not report the version of musl
         platforms = [f"musllinux_1_{number}_{kind['machine']}" for number in (2, 1)]
     command = [sys.executable, "-P", "-m", "pip", "download", "--quiet", "--disable-pip-version-check"]
     command += ["--only-binary=:all:", f"--python-version={major}.{minor}", "--implementation=cp"]

@@ -1,24 +1,25 @@
-"""Stays on a host for as long as a run does, while connections come and go: its dead man's switch.
+"""The daemon that stays on a host for the whole run, across SSH connections, and cleans up if the harness
+dies.
 
 Theory of operation
 -------------------
-`main` is what `boot` hands over to, in a process that lives as long as one SSH connection:
+`boot` calls `main` in a process that lives as long as one SSH connection:
 
-    sshd ── main, a relay ── keeper (a daemon) ── init of the node (`node`), pid 1 of all that runs there
+    sshd ── main, a relay ── watchdog (a daemon) ── the node's init (`node`), pid 1 of the system
 
-The keeper holds one end of a stream that outlasts its connections (`lasting`); the harness has the other.
-What goes over it is between the harness and the init. Where the harness gives no sign for `GONE_SECONDS`,
-the keeper closes the init's stream: the init heals what it damaged and ends, and the kernel ends all that
-runs below it. The keeper removes the node's files, and ends, too.
+The watchdog and the harness hold the two ends of a stream that survives reconnections (`resumable_stream`).
+It carries the traffic between the harness and the init. After `GONE_SECONDS` without a heartbeat from the
+harness, the watchdog closes the init's stream. The init then heals its faults and exits, and the kernel kills
+everything below it. The watchdog removes the node's files and exits too.
 
-Neither needs the other for that: an init whose keeper was killed sees the end of its stream.
+The init does not depend on the watchdog for that: if the watchdog is killed, the init also sees EOF.
 
-One run has a host at a time: systems listen on fixed ports. A run whose harness is silent gives way to the
-next one.
+A host serves one run at a time, because systems listen on fixed ports. A run whose harness is silent yields
+to the next one.
 
-`main` is told `{"run": name, "again": whether the keeper must be there, "home": path, "ports": those of SSH,
-"gone": seconds, "disk": whether it can be harmed, "own clock": whether the host's own one is to be set}`. It
-answers with a line of JSON: `{"error": words}`, or what `_greeting` has. From then on it only relays.
+`main` receives `{"run": name, "again": whether this is a reconnection, "home": path, "ports": SSH's ports,
+"gone": seconds, "disk": whether to enable disk faults, "own clock": whether to set the host's clock}`. It
+responds with a line of JSON: `{"error": message}`, or the result of `_greeting`. After that it only relays.
 """
 
 from __future__ import annotations
@@ -44,36 +45,35 @@ from splitbrain.harness.worlds.ssh.resumable_stream import Lasting
 RUN_FOLDER = "/run/splitbrain"
 SOCKET = f"{RUN_FOLDER}/keeper"
 _LOCK = f"{RUN_FOLDER}/lock"
-"""Held by the keeper for as long as it lives."""
+"""The lock file that the watchdog holds for as long as it lives."""
 HOMES = "/var/lib/splitbrain"
-"""Where each node has its home."""
+"""The parent directory of the nodes' home directories."""
 
 SIGN_SECONDS = 1.0
-"""How often each end gives a sign of life."""
+"""The interval between heartbeats."""
 SILENT_SECONDS = 5.0
-"""After so long without any, a connection is given up."""
+"""The time without a heartbeat after which a connection is closed."""
 GONE_SECONDS = 15.0
-"""After so long without a connection, so is the other end."""
+"""The time without a heartbeat or a new connection after which the peer counts as gone."""
 
 _CHUNK_BYTES = 1 << 16
 _WAITING_BYTES_MAX = 64 << 20
-"""Beyond this, whoever writes has to wait until the harness is there again."""
+"""The limit on unacknowledged output. Beyond it, the init's writes block until the harness catches up."""
 _DOOR_SECONDS = 60.0
-"""So long after this host another one may be ready."""
+"""The idle timeout of the reachability port. Other hosts may be ready this much later than this one."""
 _TAKE_OVER_SECONDS = 45.0
-"""How long a run that was given up may take to end, with whatever its system has on the disk."""
+"""How long to wait for an abandoned run to clean up, which includes deleting its system's data."""
 
 
 class Refused(SystemExit):
-    """The run cannot have this host. The message says why."""
+    """An error raised when the run cannot use this host. The message says why."""
 
 
-# --- What any program of a run does ------------------------------------------------------------------------
+# --- Shared by all of a run's programs ---------------------------------------------------------------------
 
 
 def end_with_run() -> None:
-    """Have this process end as soon as the keeper does, whatever it waits for: its connection may be one of
-    which nobody has told that it is lost."""
+    """Make this process exit when the watchdog does. It might never learn that its own connection is lost."""
 
     def watch() -> None:
         fcntl.flock(os.open(_LOCK, os.O_RDONLY), fcntl.LOCK_SH)
@@ -86,7 +86,8 @@ def end_with_run() -> None:
 
 
 def main(control: io.FileIO, order: dict[str, Any]) -> None:
-    """Bring the harness and the keeper together, for as long as this connection lasts."""
+    """Relay between the harness and the watchdog for the life of this connection. Starts the watchdog if
+    needed."""
     try:
         if order["again"] and not os.path.exists(_LOCK):
             raise Refused("the host was started anew")
@@ -111,7 +112,7 @@ def _carry(source: int, target: int) -> None:
             _write(target, data)
     except OSError:
         pass
-    os._exit(0)  # with one direction the other ends, too: the harness dials anew, or is gone
+    os._exit(0)  # end both directions: the harness reconnects, or is gone
 
 
 def _write(target: int, data: bytes) -> None:
@@ -120,7 +121,7 @@ def _write(target: int, data: bytes) -> None:
 
 
 def _dial(run: str) -> socket.socket:
-    """A connection to the run's keeper. Raises Refused if it has ended."""
+    """Connect to the run's watchdog. Raises Refused if it has exited."""
     sock = socket.socket(socket.AF_UNIX)
     try:
         sock.connect(SOCKET)
@@ -134,10 +135,10 @@ def _dial(run: str) -> socket.socket:
 
 
 def _begin(order: dict[str, Any]) -> dict[str, Any]:
-    """Start the run's keeper; returns what the harness should know of this host."""
+    """Start the run's watchdog, and return the greeting that describes this host."""
     lock = take_over(order["run"])
     for run in firewall.runs():
-        node.heal(run)  # its keeper and its init were both killed
+        node.heal(run)  # left by a run whose watchdog and init were both killed
     boot.tidy()
     listener = socket.socket(socket.AF_UNIX)
     Path(SOCKET).unlink(missing_ok=True)
@@ -162,8 +163,10 @@ def _begin(order: dict[str, Any]) -> dict[str, Any]:
 
 
 def take_over(run: str) -> int:
-    """The lock of this host, once a run whose harness is gone has ended. Raises Refused if another one has
-    it, or if it does not end."""
+    """Acquire the host's lock and return its descriptor, after an abandoned run has ended if there is one.
+
+    Raises Refused if a live run holds the lock, or if the abandoned one does not end in time.
+    """
     os.makedirs(RUN_FOLDER, exist_ok=True)
     deadline = time.monotonic() + _TAKE_OVER_SECONDS
     while time.monotonic() < deadline:
@@ -171,7 +174,7 @@ def take_over(run: str) -> int:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
             if os.path.exists(_LOCK) and os.path.samestat(os.fstat(lock), os.stat(_LOCK)):
-                return lock  # and not one that `sweep` has removed meanwhile
+                return lock  # `sweep` has not deleted the file meanwhile
         except BlockingIOError:
             _ask(run)
         os.close(lock)
@@ -180,14 +183,14 @@ def take_over(run: str) -> int:
 
 
 def _ask(run: str) -> None:
-    """Ask the keeper for its host. Raises Refused if it says no; else the lock has to be tried again."""
+    """Ask the current watchdog to yield the host. Raises Refused if it declines; otherwise retry the lock."""
     with socket.socket(socket.AF_UNIX) as sock:
         try:
             sock.connect(SOCKET)
             sock.sendall(f"{_NEXT}{run}".encode().ljust(_NAME_BYTES))
             answer = sock.recv(1)
         except OSError:
-            return  # it is beginning, or ending
+            return  # it is starting or exiting
     if answer == _SAME:
         raise Refused("it is the same host as another node's")
     if answer == _BUSY:
@@ -195,7 +198,8 @@ def _ask(run: str) -> None:
 
 
 def _greeting(own_clock: bool) -> dict[str, Any]:
-    """What this host is like; and a door, which tells the harness whether it gets here without SSH."""
+    """Describe this host, and open the port with which the harness and other nodes test direct
+    reachability."""
     lacking = abilities.lacking(own_clock)
     door = socket.create_server(("", 0))
     word = os.urandom(8).hex()
@@ -211,7 +215,8 @@ def _greeting(own_clock: bool) -> dict[str, Any]:
 
 
 def _open_door(door: socket.socket, word: str) -> None:
-    """To the harness and to other nodes, until nobody has come for a while."""
+    """Send the token to every connection on the reachability port, until the port has been idle for a
+    while."""
     door.settimeout(_DOOR_SECONDS)
     with door:
         while True:
@@ -221,31 +226,34 @@ def _open_door(door: socket.socket, word: str) -> None:
             except TimeoutError:
                 return
             except OSError:
-                pass  # it has gone again
+                pass  # the peer has disconnected
 
 
-# --- The keeper --------------------------------------------------------------------------------------------
+# --- The watchdog ------------------------------------------------------------------------------------------
 
 _NAME_BYTES = 32
-"""How long the name of a run is, on the keeper's socket."""
+"""The padded length of the run name that a client sends on the watchdog's socket."""
 _NEXT = "next "
-"""Before the name of a run that wants this host."""
+"""The prefix with which a new run asks for the host."""
 _WELCOME = b"+"
 _BUSY = b"-"
 _SAME = b"="
 _PERHAPS = b"?"
-"""The run is ending, or its harness has no connection at the moment: ask again."""
+"""The response that means "ask again": the run is ending, or its harness is disconnected."""
 _ENDING_SECONDS = 0.02
 _COMPLAINT_BYTES_MAX = 4096
 
 
 def _live(order: dict[str, Any], listener: socket.socket, lock: int, said: int) -> NoReturn:
-    """Begin the node, and keep it until the harness is gone. `said`: what keeps it from beginning."""
+    """Run the watchdog: start the init, serve until the harness is gone, and clean up.
+
+    A start-up error is written to the descriptor `said`.
+    """
     home = Path(order["home"])
     try:
         _let_go(keep=(listener.fileno(), lock, said))
         claim_homes()
-        empty(HOMES)  # of a run whose keeper was killed
+        empty(HOMES)  # left by a run whose watchdog was killed
         (home / "data").mkdir(parents=True)
         init, stream, complaints = _start_init(order)
     except OSError as error:
@@ -264,8 +272,10 @@ def _live(order: dict[str, Any], listener: socket.socket, lock: int, said: int) 
 
 
 def claim_homes() -> None:
-    """As long as this process lives and the folder is there. Hosts may share a disk, as containers do, and
-    would empty each other's homes."""
+    """Lock `HOMES` for the life of this process. Raises OSError if another host holds the lock.
+
+    Hosts may share a disk, as containers do, and would then delete each other's files.
+    """
     os.makedirs(HOMES, exist_ok=True)
     try:
         fcntl.flock(os.open(HOMES, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -274,7 +284,8 @@ def claim_homes() -> None:
 
 
 def empty(folder: str) -> None:
-    """Remove what is in it, as far as nobody writes there any more. The folder may be a mount point."""
+    """Remove a directory's contents, as far as possible. The directory itself stays, since it may be a mount
+    point."""
     for entry in os.scandir(folder):
         if entry.is_dir(follow_symlinks=False):
             shutil.rmtree(entry.path, ignore_errors=True)
@@ -283,14 +294,14 @@ def empty(folder: str) -> None:
 
 
 def _clean_up(init: int, run: str) -> None:
-    """Once the init's stream has ended."""
+    """Wait for the init to exit, heal the host, and remove the homes. The init's stream must be closed."""
     _await_end(init)
-    node.heal(run)  # if the init could not
+    node.heal(run)  # in case the init was killed first
     shutil.rmtree(HOMES, ignore_errors=True)
 
 
 def _let_go(keep: tuple[int, ...]) -> None:
-    """Of the connection by which it was started."""
+    """Detach from the SSH session: redirect the standard streams, and close all descriptors except `keep`."""
     os.chdir("/")
     null = os.open(os.devnull, os.O_RDWR)
     log = os.open(f"{RUN_FOLDER}/log", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
@@ -301,11 +312,11 @@ def _let_go(keep: tuple[int, ...]) -> None:
             try:
                 os.close(int(name))
             except OSError:
-                pass  # that of the listing itself
+                pass  # the descriptor that `listdir` used
 
 
 def _start_init(order: dict[str, Any]) -> tuple[int, socket.socket, int]:
-    """Start the node's init; its pid, its stream, and where it complains."""
+    """Fork the node's init. Return its pid, its stream, and the read end of its stderr."""
     ours, theirs = socket.socketpair()
     complaints, complain = os.pipe()
     own = os.open("/proc/self/ns/pid", os.O_RDONLY)
@@ -339,8 +350,10 @@ def _await_end(init: int) -> None:
 
 
 class _Keeper:
-    """Carries the stream between the init and whichever connection there is. Nothing that it does may block:
-    each of the two may wait until the other has been heard."""
+    """The watchdog's event loop, which relays between the init and the harness's current connection.
+
+    It must never block, because either side may be waiting for the other's data to be read.
+    """
 
     def __init__(
         self, run: str, gone: float, listener: socket.socket, stream: socket.socket, complaints: int
@@ -351,23 +364,24 @@ class _Keeper:
         self._stream: socket.socket | None = stream
         stream.setblocking(False)
         self._unheard = b""
-        """What the init has not taken yet: requests, each of which waits for its answer."""
+        """The requests that the init has not read yet. There are few, since the harness awaits each
+        response."""
         self._complaints: int | None = complaints
         self._said = b""
-        """The last that the init complained of."""
+        """The tail of the init's stderr."""
         self._line = Lasting()
         self._harness: socket.socket | None = None
         self._met = False
-        """Whether it ever had a connection."""
+        """Whether the harness has ever connected."""
         self._unsent = b""
-        """What the connection has not taken yet."""
+        """The bytes that the harness's connection has not accepted yet."""
         self._heard = self._signed = time.monotonic()
-        """When the harness gave its last sign, and when this end did."""
+        """The times at which data last came from the harness, and at which a heartbeat was last sent."""
         self._wanted = False
-        """Whether the next run waits for this host."""
+        """Whether a new run is taking over this host."""
 
     def serve(self) -> None:
-        """Until the harness is gone, or the init."""
+        """Relay until the harness or the init is gone, or a new run takes over."""
         while self._line.ended is None and self._stream is not None and not self._wanted:
             self._turn(SIGN_SECONDS)
             if self._silence() > self._gone:
@@ -375,14 +389,17 @@ class _Keeper:
                 return
 
     def take_leave(self, ending: threading.Thread) -> None:
-        """End the init's stream, and do not leave the harness alone until all is over. Then tell it so, and
-        why if it did not ask for it: it hangs up."""
+        """Close the init's stream, and keep sending heartbeats while the thread `ending` cleans up.
+
+        Then end the harness's stream, with the init's stderr as the reason, and wait for the harness to hang
+        up.
+        """
         self._part()
         ending.start()
         goes_on = True
         while goes_on:
             goes_on = ending.is_alive()
-            self._turn(_ENDING_SECONDS)  # once more afterwards: the init may have complained
+            self._turn(_ENDING_SECONDS)  # once more after the clean-up, to read the init's stderr
         self._line.end(self._said.decode(errors="replace").strip())
         deadline = time.monotonic() + SILENT_SECONDS
         while (self._harness is not None or not self._met) and time.monotonic() < deadline:
@@ -392,7 +409,7 @@ class _Keeper:
         return time.monotonic() - self._heard
 
     def _turn(self, seconds: float) -> None:
-        """Hear and say what there is, or wait for so long."""
+        """Run one iteration of the event loop, waiting up to `seconds` for I/O."""
         ready = self._await_any(seconds)
         if self._complaints in ready:
             self._hear_complaint()
@@ -410,7 +427,7 @@ class _Keeper:
         poll = select.poll()
         poll.register(self._listener, select.POLLIN)
         if self._stream is not None:
-            # The init has to wait where too much of what it says has not arrived.
+            # Stop reading from the init while too much of its output is unacknowledged.
             events = select.POLLIN if self._line.waiting < _WAITING_BYTES_MAX else 0
             if events := events | (select.POLLOUT if self._unheard else 0):
                 poll.register(self._stream, events)
@@ -421,14 +438,14 @@ class _Keeper:
         return {fd for fd, _ in poll.poll(seconds * 1000)}
 
     def _exchange(self, stream: socket.socket) -> None:
-        """With the init."""
+        """Write pending requests to the init, and read its output."""
         try:
             if self._unheard:
                 self._unheard = self._unheard[stream.send(self._unheard) :]
         except BlockingIOError:
             pass
         except OSError:
-            self._unheard = b""  # it has ended
+            self._unheard = b""  # the init has exited
         try:
             data = stream.recv(_CHUNK_BYTES) if self._line.waiting < _WAITING_BYTES_MAX else None
         except BlockingIOError:
@@ -441,7 +458,7 @@ class _Keeper:
             self._part()
 
     def _part(self) -> None:
-        """The init sees the end of its stream, and ends."""
+        """Close the init's stream, which makes the init exit."""
         if self._stream is not None:
             self._stream.close()
             self._stream = None
@@ -474,7 +491,8 @@ class _Keeper:
         self._line.connect()
 
     def _answer(self, name: str) -> bytes:
-        """To whoever says this name, of its run or of the next one."""
+        """Return the response to a client that sent `name`: this run reconnecting, or a new run asking for
+        the host."""
         if name == self._run:
             return _WELCOME
         if name == f"{_NEXT}{self._run}":
@@ -482,7 +500,7 @@ class _Keeper:
         if not name.startswith(_NEXT):
             return _BUSY
         if self._stream is None:
-            return _PERHAPS  # it is ending
+            return _PERHAPS  # this run is ending
         if self._harness is not None:
             return _BUSY
         self._wanted = self._silence() > SILENT_SECONDS
