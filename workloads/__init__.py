@@ -26,6 +26,7 @@ def registry() -> Mapping[str, str]:
         "queue": "splitbrain.workloads.queue:Queue",
         "kafka": "splitbrain.workloads.kafka:Kafka",
         "revisions": "splitbrain.workloads.revisions:Revisions",
+        "stream": "splitbrain.workloads.stream:Stream",
         "stack": "splitbrain.workloads.data_types:Stack",
         "priority-queue": "splitbrain.workloads.data_types:PriorityQueue",
         "log": "splitbrain.workloads.data_types:Log",

@@ -27,6 +27,7 @@ FUNCTIONS: Mapping[str, tuple[str, ...]] = {
     "queue": ("enqueue", "dequeue"),
     "kafka": ("send", "poll", "commit", "resume", "drain"),
     "revisions": ("write", "read", "compact", "watch", "poll"),
+    "stream": ("publish", "flush", "exists", "read"),
     "stack": ("push", "pop", "peek"),
     "priority-queue": ("insert", "delete-min", "peek"),
     "log": ("append", "read", "tail"),
