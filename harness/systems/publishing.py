@@ -1,0 +1,74 @@
+"""The client interface of the workload `stream`, and the bookkeeping that its implementations share."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Hashable, Iterable, Sequence
+from contextlib import suppress
+from typing import Any, Protocol, runtime_checkable
+
+Record = tuple[int | None, Any]
+"""A message after its offset. The offset is None if the system reports none."""
+
+
+@runtime_checkable
+class Publishing(Protocol):
+    """A client of one replicated stream, which the adapter creates when it forms the cluster."""
+
+    async def publish(self, messages: Sequence[Any], wait: float) -> Sequence[Record]:
+        """Send the messages without waiting in between, then wait at most `wait` seconds for the responses.
+
+        Returns the messages that were acknowledged since the last call, including those of earlier calls.
+        Never resends a message.
+        """
+        ...
+
+    async def has_stream(self) -> bool:
+        """Return False if the system reports that the stream does not exist."""
+        ...
+
+    async def read_stream(self, *, restart: bool) -> tuple[Sequence[Record], bool] | None:
+        """Return the stream's next messages and whether they are its last, or None if it does not exist.
+
+        `restart` begins a read at the first message. A read ends only after every message that was
+        acknowledged before it began. It uses the node's own replica if the system allows that.
+        """
+        ...
+
+
+class Acknowledgements:
+    """Collects the responses to pipelined publishes, each of which has a tag."""
+
+    def __init__(self) -> None:
+        self.pending: dict[Hashable, Any] = {}
+        """The messages without a response, by tag."""
+        self._acknowledged: list[Record] = []
+        self._awaited: set[Hashable] = set()
+        self._answered = asyncio.Event()
+
+    def expect(self, tag: Hashable, message: Any) -> None:
+        self.pending[tag] = message
+        self._awaited.add(tag)
+        self._answered.clear()
+
+    def acknowledge(self, tag: Hashable, offset: int | None = None) -> None:
+        if tag in self.pending:
+            self._acknowledged.append((offset, self.pending[tag]))
+        self.reject([tag])
+
+    def reject(self, tags: Iterable[Hashable]) -> None:
+        """Stop waiting for these messages. They may still have been stored."""
+        for tag in tags:
+            self.pending.pop(tag, None)
+            self._awaited.discard(tag)
+        if not self._awaited:
+            self._answered.set()
+
+    async def collect(self, wait: float) -> Sequence[Record]:
+        """Wait for the responses to the latest messages, and return all new acknowledgements."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(wait):
+                await self._answered.wait()
+        self._awaited.clear()
+        acknowledged, self._acknowledged = self._acknowledged, []
+        return acknowledged

@@ -1,0 +1,177 @@
+"""A replicated stream that is kept and read to its end, so that a loss is certain.
+
+Clients publish bursts of messages, with all of a burst in flight at once. A client keeps its connection when
+acknowledgements do not come, as long-lived publishers do. At the end one client of each node reads the whole
+stream, and every client checks that its connection still works.
+
+`checkers.streams` describes the operations.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
+from random import Random
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from splitbrain.checkers.streams import Publishers, StreamContents
+from splitbrain.harness import generator as gen
+from splitbrain.harness.errors import Indeterminate, Refused, Unanswered
+from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
+from splitbrain.harness.history import Op
+from splitbrain.harness.systems.publishing import Publishing
+from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.worlds import Cluster
+from splitbrain.workloads._checkers import common_checkers
+
+BURSTS = {1: 0.5, 4: 0.3, 16: 0.15, 64: 0.05}
+"""The share of publishes with each number of messages."""
+PROBE_SHARE = 0.05
+WAIT_SECONDS = 0.5
+"""How long a publish waits for acknowledgements. A later publish reports those that come later."""
+STALL_SECONDS = 12.0
+"""How long a connection may go without acknowledgements once the system has recovered. This is the harness's
+allowance: systems document no bound."""
+
+
+class Stream(Workload):
+    """Every replica has every acknowledged message, once and in order."""
+
+    name = "stream"
+    rate = 150.0
+    models = frozenset({"exactly-once", "at-least-once", "at-least-once,consumed"})
+    """The default is "exactly-once". With "consumed" a read removes messages, so only one client reads."""
+
+    def generator(self, test: Test) -> Source:
+        return _operations(test.random("stream"))
+
+    def final_generator(self, test: Test) -> Source:
+        return gen.each_thread(Finish(readers=1 if "consumed" in _model(test) else len(test.nodes)))
+
+    def probe(self) -> Operation:
+        return Operation("exists")
+
+    def waits(self, operation: Operation) -> float:
+        return WAIT_SECONDS if operation.f == "publish" else 0.0
+
+    async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
+        connect = partial(test.kv, cluster, node, "publish", "has_stream", "read_stream")
+        return StreamClient(await connect(), connect)
+
+    def checkers(self, test: Test) -> Sequence[Checker]:
+        model = _model(test)
+        contents = StreamContents(may_duplicate="at-least-once" in model, is_consumed="consumed" in model)
+        return contents, Publishers(), *common_checkers(test)
+
+
+def _model(test: Test) -> list[str]:
+    return ((test.promise and test.promise.model) or "exactly-once").split(",")
+
+
+def _operations(random: Random) -> Iterator[Operation]:
+    messages = itertools.count(1)
+    while True:
+        if random.random() < PROBE_SHARE:
+            yield Operation("exists")
+        else:
+            (size,) = random.choices(list(BURSTS), list(BURSTS.values()))
+            yield Operation("publish", list(itertools.islice(messages, size)))
+
+
+class Finish(msgspec.Struct, frozen=True):
+    """One thread's final operations: a flush, unless the stream has vanished. The first `readers` threads
+    read the stream to its end before."""
+
+    readers: int
+    may_flush: bool = False
+    is_done: bool = False
+    attempts: int = 0
+
+    def op(self, context: Context) -> Step:
+        if self.is_done:
+            return None
+        process = context.some_free_process()
+        if not isinstance(process, int):
+            return PENDING
+        thread = process % context.concurrency
+        if not self.may_flush:
+            return Operation("read" if thread < self.readers else "exists", None, None, process, context.time), self
+        messages = [f"final-{thread}-{self.attempts}-{number}" for number in range(3)]
+        flush = Operation("flush", messages, None, process, context.time)
+        return flush, replace(self, attempts=self.attempts + 1)
+
+    def update(self, context: Context, event: Op) -> Generator:
+        if event.type != "ok":
+            return self
+        if event.f == "flush" or not event.value:
+            return replace(self, is_done=True)
+        return replace(self, may_flush=event.f == "exists" or event.value["last"])
+
+
+class StreamClient:
+    """Implements `harness.test.Client` over a `Publishing` client. `connect` opens another one."""
+
+    def __init__(self, client: Any, connect: Callable[[], Awaitable[Any]]) -> None:
+        self._client = client
+        self._connect = connect
+        self._is_reading = False
+        self._flushing_since: float | None = None
+        self.close = client.close
+
+    async def invoke(self, operation: Operation) -> Any:
+        match operation.f:
+            case "publish":
+                return _completion(await _publish(self._client, operation.value))
+            case "flush":
+                return await self._flush(*operation.value)
+            case "exists":
+                return await self._client.has_stream()
+            case "read":
+                return await self._read()
+        raise ValueError(f"no such operation on a stream: {operation.f}")
+
+    async def _read(self) -> dict[str, Any] | None:
+        is_first, self._is_reading = not self._is_reading, False  # an error restarts the read
+        part = await self._client.read_stream(restart=is_first)
+        if part is None:
+            return None
+        records, is_last = part
+        self._is_reading = not is_last
+        return {"first": is_first, "last": is_last, "records": [list(one) for one in records]}
+
+    async def _flush(self, first: str, control: str, last: str) -> dict[str, Any]:
+        """Publish a message. If this has long been in vain, compare the connection with a new one."""
+        now = asyncio.get_running_loop().time()
+        if self._flushing_since is None:
+            self._flushing_since = now
+        acknowledged = await _publish(self._client, [first])
+        if acknowledged or now - self._flushing_since < STALL_SECONDS:
+            return _completion(acknowledged)
+        try:
+            other = await self._connect()
+            try:
+                on_other = await _publish(other, [control])
+            finally:
+                await other.close()
+            # The system may have recovered between the two publishes, so the old connection gets another try.
+            on_own = await _publish(self._client, [last])
+        except Refused as error:  # the first message has been sent
+            raise Indeterminate(str(error)) from error
+        if on_other and not on_own:
+            return {"acknowledged": on_other, "stalled": round(now - self._flushing_since, 1)}
+        return _completion(on_other + on_own)
+
+
+async def _publish(client: Publishing, messages: Sequence[Any]) -> list[list[Any]]:
+    return [list(record) for record in await client.publish(messages, WAIT_SECONDS)]
+
+
+def _completion(acknowledged: list[list[Any]]) -> dict[str, Any]:
+    if not acknowledged:
+        raise Unanswered("no message was acknowledged")
+    return {"acknowledged": acknowledged}
