@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
+import sys
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
 
-from splitbrain.harness.systems import Options
+from splitbrain.harness.systems import Options, nats_admin, nats_settings
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
-from splitbrain.harness.systems.nats import Nats, NatsClient, outcomes
+from splitbrain.harness.systems.nats import Nats
+from splitbrain.harness.systems.nats_client import NatsClient, outcomes
 
 NODES = ("n1", "n2", "n3")
 
@@ -71,3 +74,78 @@ def test_a_message_whose_acknowledgement_times_out_is_reported_as_received():
     with pytest.raises(Indeterminate) as doubt:
         asyncio.run(client.dequeue("queue"))
     assert doubt.value.received == 7
+
+
+def with_settings(**extra):
+    return Options(NODES, servers=3, extra={name.replace("__", "."): value for name, value in extra.items()})
+
+
+needs_nats = pytest.mark.skipif(Nats().missing(with_settings()) is not None, reason="NATS is not installed")
+
+
+def test_a_dotted_setting_joins_the_adapters_block():
+    options = with_settings(sync_interval="Always", cluster__pool_size="1", stream__compression="s2")
+    text = nats_settings.render(options, name="n1", address="a", routes=[], store="data")
+    assert 'jetstream {\n  sync_interval: "always"\n  store_dir: "data"\n}' in text
+    assert text.count("cluster {") == 1 and "  pool_size: 1\n" in text and "compression" not in text
+
+
+@pytest.mark.parametrize(
+    ("extra", "message"),
+    [
+        ({"port": "1"}, "the adapter sets port"),
+        ({"jetstream": "{}"}, "the adapter sets jetstream"),
+        ({"tls": "{}", "tls__timeout": "1"}, "both as a whole"),
+        ({"payload_bytes": "1kB"}, "payload_bytes is a number"),
+        pytest.param({"jetstream__nonsense": "1"}, 'unknown field "nonsense"', marks=needs_nats),
+    ],
+)
+def test_a_wrong_setting_is_named(extra, message):
+    assert message in Nats().missing(with_settings(**extra))
+
+
+@pytest.mark.parametrize(
+    ("extra", "is_given"),
+    [
+        ({"stream__compression": "s2"}, True),
+        ({"stream__max_msgs": "5"}, False),
+        ({"stream__storage": "memory"}, False),
+    ],
+)
+def test_a_stream_that_may_discard_messages_promises_nothing(extra, is_given):
+    assert Nats().promises(with_settings(**extra))["stream"].given == is_given
+
+
+def admin_of(monkeypatch, followers, last_seqs):
+    """Return the operator of a cluster in which n1 leads the log."""
+
+    async def monitor(cluster, node, path):
+        peers = [{"name": name, "current": is_current} for name, is_current in followers.items()]
+        state = {"messages": 1, "bytes": 9, "last_seq": last_seqs[NODES.index(node)]}
+        log = {"name": "log", "state": state, "cluster": {"leader": "n1", "replicas": peers}}
+        return {"status": "ok", "account_details": [{"stream_detail": [log]}]}
+
+    monkeypatch.setattr(nats_admin, "monitor", monitor)
+    return nats_admin.Admin(SimpleNamespace(running=lambda _: True), with_settings())
+
+
+def test_only_the_peers_of_a_stream_are_compared(monkeypatch):
+    admin = admin_of(monkeypatch, {"n2~1": True}, [7, 6, 3])
+    assert [asyncio.run(admin.measure_streams(node))["log"][1] for node in NODES] == [7, 6, 7]
+
+
+@pytest.mark.parametrize("operation", nats_admin.MOVES)
+def test_no_replica_is_removed_while_another_lags(monkeypatch, operation):
+    admin = admin_of(monkeypatch, {"n2": True, "n3": False}, [7, 7, 3])
+    assert not asyncio.run(admin.can_lose_a_server())
+    with pytest.raises(Refused, match="all current"):
+        asyncio.run(admin.operate("n1", operation))
+
+
+@needs_nats
+@pytest.mark.nightly
+def test_a_real_stream_is_read_back_from_every_server(tmp_path):
+    options = "--system=nats --workload=stream --nemesis=maintenance:backup --nodes=3 --time-limit=4"
+    command = [sys.executable, "-m", "splitbrain", "test", *options.split(), f"--store={tmp_path}"]
+    subprocess.run(command, check=True, capture_output=True)
+    assert "on n1, n2, n3 missed none" in (tmp_path / "latest" / "verdicts.json").read_text()

@@ -1,0 +1,299 @@
+"""What an operator does with a NATS cluster: monitoring, step-downs, backups and changes of replicas.
+
+Rules
+-----
+1. An operation concerns the stream in use, which is the one with the most writes.
+2. A replica is removed only while the stream has at least three, and all are current. Losing more is beyond
+   what replication can survive.
+3. A server that has lost its disk returns under a new name, as the documentation requires.
+
+Source: https://docs.nats.io/running-a-nats-service/configuration/clustering/jetstream_clustering/administration
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+
+from splitbrain.harness.systems import Options
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.http import HttpClient
+from splitbrain.harness.systems.nats_client import QUEUES, STREAM, connect
+from splitbrain.harness.systems.nats_settings import MONITOR_PORT, replicas
+from splitbrain.harness.worlds import Cluster
+
+MOVES = ("peer-removal", "scaling")
+"""The operations that add or remove replicas."""
+OPERATIONS = ("stream-step-down", "consumer-step-down", "meta-step-down", *MOVES, "backup", "reload")
+
+_MOVE_SECONDS = 4.0
+"""How long an operation waits for each change of a stream's replicas."""
+_REMOVAL_SECONDS = 30.0
+_HAND_OVER_SECONDS = 3.0
+_NAME_FILE = "server_name"
+_GENERATION = "~"
+"""Separates the node's name from the number of its replacements in a server's name."""
+_FAILURES = (Refused, Indeterminate, OSError)
+
+
+async def monitor(cluster: Cluster, node: str, path: str) -> Any:
+    """Return a response of the server's monitoring endpoint."""
+    client = HttpClient(cluster, node, MONITOR_PORT)
+    try:
+        async with asyncio.timeout(1):
+            return msgspec.json.decode((await client.request("GET", path)).body)
+    except msgspec.DecodeError as error:
+        raise Refused(f"{node} does not serve {path} yet") from error
+    finally:
+        await client.close()
+
+
+@dataclass(frozen=True, slots=True)
+class Replica:
+    """One server's view of a stream."""
+
+    stream: str
+    state: Mapping[str, int]
+    leader: str | None
+    followers: Mapping[str, bool]
+    """Whether each is current, by node. Only the leader knows."""
+
+
+@dataclass(frozen=True, slots=True)
+class Admin:
+    """The operator of one cluster. Its methods raise `Refused`, `Indeterminate` and TimeoutError."""
+
+    cluster: Cluster
+    options: Options
+
+    # --- Monitoring
+
+    async def read_name(self, node: str) -> str:
+        try:
+            return (await self.cluster.read(node, _NAME_FILE)).decode()
+        except FileNotFoundError:
+            return node
+
+    async def are_healthy(self, nodes: Iterable[str]) -> bool:
+        responses = await asyncio.gather(*(monitor(self.cluster, node, "/healthz") for node in nodes))
+        return all(response["status"] == "ok" for response in responses)
+
+    async def find_leader(self) -> str | None:
+        views = await self._survey()
+        stream = _select_stream(views)
+        named = [view[stream].leader for view in views.values() if stream in view and view[stream].leader]
+        return max(named, key=named.count) if named else None
+
+    async def measure_streams(self, node: str) -> dict[str, tuple[str | None, int]]:
+        """Return the size and the last sequence number of each stream on the node.
+
+        For a stream that the node is no peer of, the leader's stand in, so that only peers can differ.
+        """
+        views = await self._survey()
+        if node not in views:
+            raise Refused(f"{node} does not report its streams")
+        sizes: dict[str, tuple[str | None, int]] = {}
+        for stream in sorted({stream for view in views.values() for stream in view}):
+            leading = _find_leading(views, stream)
+            replica = views[node].get(stream) if node in leading.followers else leading
+            if replica is None:
+                sizes[stream] = None, 0
+            elif stream == STREAM:  # each server of a work queue removes consumed messages in its own time
+                sizes[stream] = "a work queue", replica.state["last_seq"]
+            else:
+                size = f"{replica.state['messages']} messages of {replica.state['bytes']} bytes"
+                sizes[stream] = size, replica.state["last_seq"]
+        return sizes
+
+    async def can_lose_a_server(self) -> bool:
+        views = await self._survey()
+        streams = {stream for view in views.values() for stream in view}
+        are_redundant = all(_is_redundant(_find_leading(views, stream)) for stream in streams)
+        return are_redundant and await self.are_healthy(self.options.nodes)
+
+    async def _survey(self) -> dict[str, dict[str, Replica]]:
+        """Return the replicas of each server that responds, by node and stream."""
+        views: dict[str, dict[str, Replica]] = {}
+
+        async def ask(node: str) -> None:
+            with suppress(*_FAILURES):
+                accounts = (await monitor(self.cluster, node, "/jsz?streams=true")).get("account_details", ())
+                details = [one for account in accounts for one in account.get("stream_detail", ())]
+                views[node] = {one["name"]: _to_replica(one, self.options) for one in details}
+
+        await asyncio.gather(*(ask(node) for node in self.options.nodes if self.cluster.running(node)))
+        return views
+
+    # --- Operations
+
+    async def operate(self, node: str, operation: str) -> None:
+        """Do one of `OPERATIONS` through the node."""
+        if operation in MOVES:
+            await (self._remove_peer(node) if operation == "peer-removal" else self._scale(node))
+            return
+        stream = _select_stream(await self._survey())
+        async with self._connect(node, is_admin=operation in ("meta-step-down", "reload")) as client:
+            match operation:
+                case "stream-step-down":
+                    await client.request(f"$JS.API.STREAM.LEADER.STEPDOWN.{stream}")
+                case "consumer-step-down":
+                    await client.request(f"$JS.API.CONSUMER.LEADER.STEPDOWN.{STREAM}.{QUEUES[0]}")
+                case "meta-step-down":
+                    await client.request("$JS.API.META.LEADER.STEPDOWN")
+                case "backup":
+                    await client.back_up(stream)
+                case "reload":
+                    server = (await monitor(self.cluster, node, "/varz"))["server_id"]
+                    await client.request(f"$SYS.REQ.SERVER.{server}.RELOAD")
+
+    async def hand_over(self, node: str) -> bool:
+        """Make the stream's leader step down until the node leads. Older servers take no preference."""
+
+        async def step_down() -> bool:
+            views = await self._survey()
+            leading = _find_leading(views, _select_stream(views))
+            if node in leading.followers:
+                async with self._connect(node) as client:
+                    await client.request(f"$JS.API.STREAM.LEADER.STEPDOWN.{leading.stream}")
+            return node not in leading.followers
+
+        await _repeat(step_down, _HAND_OVER_SECONDS)
+        return await self.find_leader() == node
+
+    async def _remove_peer(self, node: str) -> None:
+        """Move the node's replica to a spare server. Without a spare, scale the stream down and up."""
+        leading = await self._require_redundancy()
+        peers = [str(leading.leader), *leading.followers]
+        spares = [one for one in self.options.nodes if one not in peers and self.cluster.running(one)]
+        if not spares:
+            await self._resize(node, leading.stream, len(peers) - 1)
+            return
+        peer = node if node in peers else peers[-1]
+        async with self._connect(node) as client:
+            request = {"peer": await self.read_name(peer)}
+            await client.request(f"$JS.API.STREAM.PEER.REMOVE.{leading.stream}", request)
+        await self._await_peers(leading.stream, len(peers), without=peer)
+
+    async def _scale(self, node: str) -> None:
+        """Give the stream more replicas, or one less if there is no room, and then restore their number."""
+        leading = await self._require_redundancy()
+        count, most = len(leading.followers) + 1, min(5, len(self.options.nodes))
+        await self._resize(node, leading.stream, most if count < most else count - 1)
+
+    async def _resize(self, node: str, stream: str, count: int) -> None:
+        try:
+            await self._set_replicas(node, stream, count)
+            await self._await_peers(stream, count)
+        finally:
+            await self._restore(node, stream)
+
+    async def _restore(self, node: str, stream: str) -> None:
+        count = replicas(self.options)
+        await self._set_replicas(node, stream, count)
+        await self._await_peers(stream, count)
+
+    async def _require_redundancy(self) -> Replica:
+        """Return the leader's replica if the stream can lose one. Finishes an interrupted scaling first."""
+        views = await self._survey()
+        leading = _find_leading(views, _select_stream(views))
+        if len(leading.followers) + 1 < replicas(self.options):
+            await self._restore(str(leading.leader), leading.stream)
+            leading = _find_leading(await self._survey(), leading.stream)
+        if not _is_redundant(leading) or not await self.are_healthy(leading.followers):
+            raise Refused("the stream needs three or more replicas that are all current")
+        return leading
+
+    async def _set_replicas(self, node: str, stream: str, count: int) -> None:
+        async with self._connect(node) as client:
+            config = (await client.request(f"$JS.API.STREAM.INFO.{stream}"))["config"]
+            if count < config["num_replicas"]:
+                leading = _find_leading(await self._survey(), stream)
+                if not _is_redundant(leading):
+                    raise Refused("scaling down now could remove the current replicas")
+            await client.request(f"$JS.API.STREAM.UPDATE.{stream}", {**config, "num_replicas": count})
+
+    async def _await_peers(self, stream: str, count: int, without: str = "") -> None:
+        async def has_moved() -> bool:
+            leading = _find_leading(await self._survey(), stream)
+            peers = {leading.leader, *leading.followers}
+            return len(peers) == count and without not in peers and all(leading.followers.values())
+
+        await _repeat(has_moved, _MOVE_SECONDS)
+
+    async def remove_server(self, node: str) -> None:
+        """Remove the stopped node's server from the cluster, empty its disk, and give it a new name."""
+        name = await self.read_name(node)
+        others = [one for one in self.options.nodes if one != node]
+
+        async def is_removed_by(other: str) -> bool:
+            group = (await monitor(self.cluster, other, "/jsz")).get("meta_cluster", {})
+            if _node_of(group.get("leader", "")) != other:
+                return False
+            if all(peer["name"] != name for peer in group.get("replicas", ())):
+                return group["cluster_size"] == len(others)
+            async with self._connect(other, is_admin=True) as client:
+                await client.request("$JS.API.SERVER.REMOVE", {"peer": name})
+            return False
+
+        async def is_removed() -> bool:
+            return True in await asyncio.gather(*map(is_removed_by, others), return_exceptions=True)
+
+        await _repeat(is_removed, _REMOVAL_SECONDS)
+        await self.cluster.wipe(node)
+        generation = int(name.partition(_GENERATION)[2] or 0) + 1
+        await self.cluster.write(node, _NAME_FILE, f"{node}{_GENERATION}{generation}".encode())
+
+    @asynccontextmanager
+    async def _connect(self, node: str, *, is_admin: bool = False) -> AsyncIterator[Any]:
+        client = await self.cluster.client(connect, self.cluster.address(node), 0, is_admin)
+        try:
+            yield client
+        finally:
+            await client.close()
+
+
+async def _repeat(attempt: Callable[[], Awaitable[bool]], seconds: float) -> None:
+    """Repeat the attempt until it returns True. Raises TimeoutError."""
+    async with asyncio.timeout(seconds):
+        while True:
+            with suppress(*_FAILURES):
+                if await attempt():
+                    return
+            await asyncio.sleep(0.1)
+
+
+def _node_of(server: str) -> str:
+    return server.partition(_GENERATION)[0]
+
+
+def _to_replica(detail: Mapping[str, Any], options: Options) -> Replica:
+    group = detail.get("cluster") or {}
+    leader = _node_of(group.get("leader", ""))
+    followers = {
+        _node_of(peer["name"]): peer["current"] and not peer.get("offline")
+        for peer in group.get("replicas") or ()
+    }
+    return Replica(detail["name"], detail["state"], leader if leader in options.nodes else None, followers)
+
+
+def _select_stream(views: Mapping[str, Mapping[str, Replica]]) -> str:
+    """Return the stream in use."""
+    every = [replica for view in views.values() for replica in view.values()]
+    return max(every, key=lambda replica: replica.state["last_seq"]).stream if every else STREAM
+
+
+def _find_leading(views: Mapping[str, Mapping[str, Replica]], stream: str) -> Replica:
+    """Return the leader's view of the stream. Raises Refused unless exactly one server claims to lead."""
+    leading = [view[stream] for node, view in views.items() if stream in view and view[stream].leader == node]
+    if len(leading) != 1:
+        raise Refused(f"the stream {stream} has {len(leading) or 'no'} leaders")
+    return leading[0]
+
+
+def _is_redundant(leading: Replica) -> bool:
+    return len(leading.followers) >= 2 and all(leading.followers.values())
