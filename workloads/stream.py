@@ -1,8 +1,8 @@
 """A replicated stream that is kept and read to its end, so that a loss is certain.
 
 Clients publish bursts of messages, with all of a burst in flight at once. A client keeps its connection when
-acknowledgements do not come, as long-lived publishers do. At the end one client of each node reads the whole
-stream, and every client checks that its connection still works.
+acknowledgements do not come, as long-lived publishers do: some go on publishing, and some back off. At the
+end one client of each node reads the whole stream, and every client checks that its connection still works.
 
 `checkers.streams` describes the operations.
 """
@@ -10,10 +10,8 @@ stream, and every client checks that its connection still works.
 from __future__ import annotations
 
 import asyncio
-import itertools
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from random import Random
 from typing import Any
 
 import msgspec
@@ -32,8 +30,12 @@ from splitbrain.workloads._checkers import common_checkers
 BURSTS = {1: 0.5, 4: 0.3, 16: 0.15, 64: 0.05}
 """The share of publishes with each number of messages."""
 PROBE_SHARE = 0.05
+BACKOFF = (0, 0, 0, 0, None, 1)
+"""What a thread that backs off does in turn: a publish of so many messages, or a probe (None)."""
 WAIT_SECONDS = 0.5
 """How long a publish waits for acknowledgements. A later publish reports those that come later."""
+FLUSH_SECONDS = 2.0
+"""How long a flush waits for its first message. It may then wait half as long for two more."""
 STALL_SECONDS = 12.0
 """How long a connection may go without acknowledgements once the system has recovered. This is the harness's
 allowance: systems document no bound."""
@@ -48,7 +50,7 @@ class Stream(Workload):
     """The default is "exactly-once". With "consumed" a read removes messages, so only one client reads."""
 
     def generator(self, test: Test) -> Source:
-        return _operations(test.random("stream"))
+        return Operations((0,) * test.concurrency)
 
     def final_generator(self, test: Test) -> Source:
         return gen.each_thread(Finish(readers=1 if "consumed" in _model(test) else len(test.nodes)))
@@ -57,7 +59,7 @@ class Stream(Workload):
         return Operation("exists")
 
     def waits(self, operation: Operation) -> float:
-        return WAIT_SECONDS if operation.f == "publish" else 0.0
+        return WAIT_SECONDS if operation.f in ("publish", "exists") else 0.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         connect = partial(test.kv, cluster, node, "publish", "has_stream", "read_stream")
@@ -73,14 +75,47 @@ def _model(test: Test) -> list[str]:
     return ((test.promise and test.promise.model) or "exactly-once").split(",")
 
 
-def _operations(random: Random) -> Iterator[Operation]:
-    messages = itertools.count(1)
-    while True:
-        if random.random() < PROBE_SHARE:
-            yield Operation("exists")
+class Operations(msgspec.Struct, frozen=True):
+    """Bursts of new messages, and a few probes. Never ends.
+
+    A thread backs off if a single message gets no acknowledgement, and until one comes. Further traffic can
+    make a system repair a connection that would otherwise stay broken.
+    """
+
+    backoffs: tuple[int, ...]
+    """By thread, the number of operations since it began to back off; 0 if it has not."""
+    sent: int = 0
+
+    def op(self, context: Context) -> Step:
+        process = context.some_free_process()
+        if not isinstance(process, int):
+            return PENDING
+        thread, random = process % context.concurrency, context.random
+        following = self
+        if backoff := self.backoffs[thread]:
+            size, following = BACKOFF[(backoff - 1) % len(BACKOFF)], self._with(thread, backoff + 1)
+        elif random.random() < PROBE_SHARE:
+            size = None
         else:
             (size,) = random.choices(list(BURSTS), list(BURSTS.values()))
-            yield Operation("publish", list(itertools.islice(messages, size)))
+        if size is None:
+            return Operation("exists", None, None, process, context.time), following
+        messages = list(range(self.sent + 1, self.sent + size + 1))
+        publish = Operation("publish", messages, None, process, context.time)
+        return publish, replace(following, sent=self.sent + size)
+
+    def update(self, context: Context, event: Op) -> Generator:
+        if event.f != "publish" or event.type == "invoke" or not isinstance(event.process, int):
+            return self
+        thread = event.process % context.concurrency
+        if thread >= len(self.backoffs):
+            return self
+        if event.type != "info":
+            return self._with(thread, 0) if self.backoffs[thread] else self
+        return self._with(thread, 1) if len(event.value) == 1 and not self.backoffs[thread] else self
+
+    def _with(self, thread: int, backoff: int) -> Operations:
+        return replace(self, backoffs=(*self.backoffs[:thread], backoff, *self.backoffs[thread + 1 :]))
 
 
 class Finish(msgspec.Struct, frozen=True):
@@ -100,7 +135,8 @@ class Finish(msgspec.Struct, frozen=True):
             return PENDING
         thread = process % context.concurrency
         if not self.may_flush:
-            return Operation("read" if thread < self.readers else "exists", None, None, process, context.time), self
+            f = "read" if thread < self.readers else "exists"
+            return Operation(f, None, None, process, context.time), self
         messages = [f"final-{thread}-{self.attempts}-{number}" for number in range(3)]
         flush = Operation("flush", messages, None, process, context.time)
         return flush, replace(self, attempts=self.attempts + 1)
@@ -126,11 +162,14 @@ class StreamClient:
     async def invoke(self, operation: Operation) -> Any:
         match operation.f:
             case "publish":
-                return _completion(await _publish(self._client, operation.value))
+                return _completion(await _publish(self._client, operation.value, WAIT_SECONDS))
             case "flush":
                 return await self._flush(*operation.value)
             case "exists":
-                return await self._client.has_stream()
+                try:
+                    return await self._client.has_stream()
+                except Indeterminate as error:
+                    raise Unanswered(str(error)) from error
             case "read":
                 return await self._read()
         raise ValueError(f"no such operation on a stream: {operation.f}")
@@ -149,17 +188,17 @@ class StreamClient:
         now = asyncio.get_running_loop().time()
         if self._flushing_since is None:
             self._flushing_since = now
-        acknowledged = await _publish(self._client, [first])
+        acknowledged = await _publish(self._client, [first], FLUSH_SECONDS)
         if acknowledged or now - self._flushing_since < STALL_SECONDS:
             return _completion(acknowledged)
         try:
             other = await self._connect()
             try:
-                on_other = await _publish(other, [control])
+                on_other = await _publish(other, [control], FLUSH_SECONDS / 2)
             finally:
                 await other.close()
             # The system may have recovered between the two publishes, so the old connection gets another try.
-            on_own = await _publish(self._client, [last])
+            on_own = await _publish(self._client, [last], FLUSH_SECONDS / 2)
         except Refused as error:  # the first message has been sent
             raise Indeterminate(str(error)) from error
         if on_other and not on_own:
@@ -167,8 +206,8 @@ class StreamClient:
         return _completion(on_other + on_own)
 
 
-async def _publish(client: Publishing, messages: Sequence[Any]) -> list[list[Any]]:
-    return [list(record) for record in await client.publish(messages, WAIT_SECONDS)]
+async def _publish(client: Publishing, messages: Sequence[Any], wait: float) -> list[list[Any]]:
+    return [list(record) for record in await client.publish(messages, wait)]
 
 
 def _completion(acknowledged: list[list[Any]]) -> dict[str, Any]:

@@ -19,7 +19,7 @@ class Publishing(Protocol):
         """Send the messages without waiting in between, then wait at most `wait` seconds for the responses.
 
         Returns the messages that were acknowledged since the last call, including those of earlier calls.
-        Never resends a message.
+        Without messages it waits for the earlier ones. Never resends a message.
         """
         ...
 
@@ -45,10 +45,12 @@ class Acknowledgements:
         self._acknowledged: list[Record] = []
         self._awaited: set[Hashable] = set()
         self._answered = asyncio.Event()
+        self._has_sent = False
 
     def expect(self, tag: Hashable, message: Any) -> None:
         self.pending[tag] = message
         self._awaited.add(tag)
+        self._has_sent = True
         self._answered.clear()
 
     def acknowledge(self, tag: Hashable, offset: int | None = None) -> None:
@@ -65,7 +67,11 @@ class Acknowledgements:
             self._answered.set()
 
     async def collect(self, wait: float) -> Sequence[Record]:
-        """Wait for the responses to the latest messages, and return all new acknowledgements."""
+        """Wait for the responses to the latest messages, or else to all. Returns new acknowledgements."""
+        if self.pending and not self._acknowledged and not self._has_sent:
+            self._awaited.update(self.pending)
+            self._answered.clear()
+        self._has_sent = False
         with suppress(TimeoutError):
             async with asyncio.timeout(wait):
                 await self._answered.wait()
