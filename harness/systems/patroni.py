@@ -20,6 +20,7 @@ from splitbrain.harness.systems import Options, Promise, postgres
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.known import Known, lacking
+from splitbrain.harness.systems.search import SearchSpace
 from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, find_fixed
 from splitbrain.harness.worlds import Cluster
 
@@ -41,6 +42,8 @@ class Patroni(postgres.Postgres):
 
     name = "patroni"
     settings = ("synchronous_mode", "synchronous_mode_strict", "isolation")
+    operations = tuple(postgres.STATEMENTS)
+    search_space = SearchSpace(nodes=(3,))
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         if len(options.nodes) == 1:  # there is no failover

@@ -1,12 +1,12 @@
-"""PostgreSQL: a primary, and where there are more nodes, replicas that follow it by streaming.
+"""PostgreSQL: a primary on the first node, and a streaming standby on each other node.
 
-Nobody takes the primary's place when it is gone: that is `patroni`'s business. Clients of every node write to
-the primary, and read there, too, unless reads may be stale (`--reads=stale`): then they ask their own node.
+There is no failover; `patroni` has that. All clients write to the primary. They also read from it, unless
+`--reads=stale` sends reads to the client's own node.
 """
 
 from __future__ import annotations
 
-import re
+import asyncio
 import shlex
 import shutil
 from collections.abc import Mapping, Sequence
@@ -15,9 +15,14 @@ from glob import glob
 from posixpath import dirname
 from typing import Any
 
-from splitbrain.harness.systems import Exemption, Options, Promise, System
+from splitbrain.harness.history import Versioned
+from splitbrain.harness.systems import Exemption, Options, Promise, System, postgres_search, postgres_settings
+from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import Known, lacking
-from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, configurations, find_fixed, find_invalid
+from splitbrain.harness.systems.postgres_settings import SCHEMA as SCHEMA
+from splitbrain.harness.systems.postgres_settings import SETTINGS as SETTINGS
+from splitbrain.harness.systems.postgres_settings import setting
+from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, configurations
 from splitbrain.harness.worlds import Cluster
 
 ISOLATION = "PostgreSQL documentation, 13.2 Transaction Isolation"
@@ -43,73 +48,99 @@ MODELS = {
     "repeatable-read": "snapshot-isolation",
     "serializable": "serializable",
 }
-"""What each isolation level promises: "Repeatable Read ... is implemented using a technique known as Snapshot
-Isolation"."""
+"""The consistency model of each isolation level."""
 
 FOLDERS = "/usr/lib/postgresql/*/bin"
-"""Where Debian has the programs, by version, and not in PATH."""
+"""Debian installs each version's programs here, outside PATH."""
 PROGRAMS = f'PATH="$PATH:$(ls -d {FOLDERS} 2>/dev/null | sort -V | tail -n 1)"'
-SCHEMA = "CREATE TABLE kv (key text PRIMARY KEY, value jsonb NOT NULL); CREATE SEQUENCE ids"
 INSTALL = f"""{PROGRAMS}
-initdb --pgdata=data --username=postgres --auth=trust --encoding=UTF8 --locale=C --no-sync
+initdb --pgdata=data --username=postgres --auth=trust --encoding=UTF8 --locale=C --no-sync "$@"
 echo "host all,replication all all trust" >> data/pg_hba.conf
-echo "{SCHEMA}" | postgres --single -j -D data postgres"""
+cat defaults.conf >> data/postgresql.conf
+if [ "$(cat data/PG_VERSION)" -ge 13 ]; then keep=wal_keep_size=1GB; else keep=wal_keep_segments=$0; fi
+echo "$keep" >> data/postgresql.conf
+postgres --single -j -D data -c exit_on_error=on postgres < schema.sql"""
+"""Takes the number of WAL segments in 1 GB, then flags of initdb. A standby needs the WAL that it missed."""
 START = f"""{PROGRAMS}
-chmod 700 data  # it takes no other
+chmod 700 data  # the server refuses other modes
 until [ -e data/PG_VERSION ]; do
     pg_basebackup -h "$0" -U postgres -D data --checkpoint=fast --write-recovery-conf || sleep 0.2
 done
-exec "$@" -D data -c listen_addresses='*' -c unix_socket_directories= -c wal_keep_size=1GB"""
+exec "$@" -D data"""
+_DEFAULTS = """listen_addresses = '*'
+unix_socket_directories = ''
+deadlock_timeout = 20ms
+log_checkpoints = on
+log_autovacuum_min_duration = 0
+log_replication_commands = on
+"""
+"""Appended to postgresql.conf, so that `--setting` can override them. The clients deadlock often, and would
+spend most of a run waiting for the default timeout of 1 s."""
 
-_ON, _OFF = ("on", "true", "yes", "1"), ("off", "false", "no", "0")
-SETTINGS = {
-    "isolation": ("serializable", "repeatable-read", "read-committed"),
-    "synchronous_commit": (*_ON, *_OFF, "local", "remote_write", "remote_apply", "mixed"),
-    "fsync": (*_ON, *_OFF),
-    "full_page_writes": (*_ON, *_OFF),
+_BACKUP = f"""{PROGRAMS}
+exec pg_basebackup -h "$0" -U postgres -D - --format=tar --wal-method=fetch --checkpoint=fast >/dev/null"""
+STATEMENTS = {
+    "checkpoint": "CHECKPOINT",
+    "vacuum": "VACUUM (FREEZE, ANALYZE) kv",
+    "vacuum-full": "VACUUM FULL kv",
+    "reindex": "REINDEX SCHEMA CONCURRENTLY public",
+    "switch-wal": "SELECT pg_switch_wal()::text",
 }
-"""The values of each setting, the default first. Clients set `isolation`. With `synchronous_commit=mixed`
-the first node's clients commit synchronously, and the others do not. The rest are the server's parameters."""
+"""The maintenance operations that are one statement. A standby refuses all but the checkpoint."""
+_MAINTENANCE = "-c log_statement=all -c lock_timeout=2s"
+"""Without the timeout, a statement that waits for an isolated client's lock would block all other clients."""
+_MAINTENANCE_SECONDS = 20.0
+_QUERY_SECONDS = 5.0
 
 
 class Postgres(System):
-    """One server, or one and its replicas."""
+    """One PostgreSQL server and its standbys."""
 
     name = "postgres"
-    settings: Sequence[str] = tuple(SETTINGS)
+    settings: Sequence[str] | None = None
+    """`postgres_settings` lists the adapter's own. The server checks the others."""
+    operations: Sequence[str] = (*STATEMENTS, "backup")
+    search_space = postgres_search.SEARCH_SPACE
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        level = _setting(options, "isolation")
+        level = setting(options, "isolation")
         promised = dict.fromkeys(("register", "set"), FRESH)
         transactions = Promise(f"Transactions are {level}", ISOLATION, MODELS.get(level))
-        promised |= dict.fromkeys(("append", "wr", "bank", "long-fork"), transactions)
+        promised |= dict.fromkeys(("append", "inserts", "wr", "bank", "long-fork"), transactions)
         promised |= {"counter": FRESH, "ids": NUMBERS}
         if options.reads == "stale" and len(options.nodes) > 1:
             promised["register"] = STALE
             promised |= dict.fromkeys(("set", "counter"), replace(STALE, staleness=CONVERGENCE_SECONDS))
             if level != "read-committed":
-                promised |= {"append": SNAPSHOTS, "wr": SNAPSHOTS, "bank": SNAPSHOTS, "long-fork": ONE_ORDER}
+                promised |= dict.fromkeys(("append", "inserts", "wr", "bank"), SNAPSHOTS)
+                promised["long-fork"] = ONE_ORDER
         if level == "read-committed":
             promised |= dict.fromkeys(("bank", "long-fork"), UNISOLATED)
         return {name: replace(one, unless=_exemptions(options, name)) for name, one in promised.items()}
 
     def missing(self, options: Options) -> str | None:
-        if wrong := find_invalid(options, SETTINGS) or find_fixed(options, ["isolation"]):
-            return wrong
-        is_mixed = any(_setting(one, "synchronous_commit") == "mixed" for one in configurations(options))
-        if is_mixed and (wrong := find_fixed(options, ["synchronous_commit"])):
+        if wrong := postgres_settings.find_mistake(options):
             return wrong
         if not glob(f"{FOLDERS}/postgres") and shutil.which((options.agent or ["postgres"])[0]) is None:
             return "postgres is not installed: apt-get install postgresql"
+        for one in configurations(options):
+            program = ["sh", "-c", f'{PROGRAMS}\nexec "$@"', "sh", (one.agent or ["postgres"])[0]]
+            if wrong := postgres_settings.find_rejected(program, postgres_settings.parameters(one)):
+                return wrong
         return lacking({}, {"psycopg": "psycopg[binary]"})
 
     def files(self, record: str) -> Sequence[str]:
         return ("pg_wal/*",) if record == "log" else ("**",)
 
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
-        if node == options.nodes[0]:
-            script = _prefer_agent(options) + INSTALL
-            (await cluster.run(node, ["sh", "-ec", script], timeout=60, user="postgres")).check()
+        if node != options.nodes[0]:
+            return
+        await cluster.write(node, "defaults.conf", _DEFAULTS.encode())
+        await cluster.write(node, "schema.sql", postgres_settings.schema(options).encode())
+        segments = str(1024 // postgres_settings.segment_megabytes(options))
+        flags = [f"--{flag}" for flag in postgres_settings.initdb_flags(options)]
+        command = ["sh", "-ec", _prefer_agent(options) + INSTALL, segments, *flags]
+        (await cluster.run(node, command, timeout=60, user="postgres")).check()
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
         script, primary = _prefer_agent(options) + START, cluster.address(options.nodes[0])
@@ -127,12 +158,24 @@ class Postgres(System):
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
         return await client(cluster, options, node, f"host={cluster.address(options.nodes[0])}")
 
+    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+        if operation in STATEMENTS:
+            await query(cluster, node, STATEMENTS[operation], _MAINTENANCE, _MAINTENANCE_SECONDS)
+            return
+        command = ["sh", "-c", _prefer_agent(options) + _BACKUP, cluster.address(node)]
+        done = await cluster.run(node, command, timeout=_MAINTENANCE_SECONDS)
+        if done.returncode:
+            raise Refused(done.stderr.decode(errors="replace").strip() or "pg_basebackup was killed")
+
+    def replicas(self, options: Options) -> Sequence[str]:
+        return options.nodes
+
+    async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+        rows = await query(cluster, node, "SELECT key, value FROM kv")
+        return {key: Versioned(value, 0) for key, value in rows}
+
     def recovery_bound(self, options: Options) -> float:
-        return 15.0  # the log since the last checkpoint is read again
-
-
-def _setting(options: Options, name: str) -> str:
-    return (options.extra or {}).get(name, SETTINGS[name][0]).lower()
+        return 15.0  # the server replays its log from the last checkpoint
 
 
 def _prefer_agent(options: Options) -> str:
@@ -143,33 +186,20 @@ def _prefer_agent(options: Options) -> str:
 
 def _command(options: Options) -> list[str]:
     """Return the server's command line, with the settings that are its parameters."""
-    parameters = [
-        f"--{name}={value}"
-        for name, value in (options.extra or {}).items()
-        if name != "isolation" and value.lower() != "mixed"
-    ]
+    parameters = [f"--{name}={value}" for name, value in postgres_settings.parameters(options).items()]
     return [*(options.agent or ["postgres"]), *parameters]
 
 
 def _is_off(options: Options, parameter: str) -> bool:
-    """Whether the server's command line turns a parameter off, before or after an upgrade."""
-    for configuration in configurations(options):
-        value = "on"
-        for word in _command(configuration):
-            found = re.fullmatch(r"(?:--|-c)?([\w-]+)=(.+)", "fsync=off" if word == "-F" else word)
-            if found and found[1].lower().replace("-", "_") == parameter:
-                value = found[2].lower()
-        # The server accepts any unambiguous prefix of a Boolean.
-        if value != "o" and any(off.startswith(value) for off in _OFF):
-            return True
-    return False
+    """Return whether the server's command line turns a parameter off, before or after an upgrade."""
+    return any(postgres_settings.is_off(_command(one), parameter) for one in configurations(options))
 
 
 def _exemptions(options: Options, workload: str) -> tuple[Exemption, ...]:
     """Return the faults after which the server's parameters permit the workload's anomalies."""
     found = []
     is_asynchronous = (
-        _is_off(options, "synchronous_commit") or _setting(options, "synchronous_commit") == "mixed"
+        _is_off(options, "synchronous_commit") or setting(options, "synchronous_commit") == "mixed"
     )
     # A crash loses only the last commits, each as a whole, so the total of a bank stays the same.
     if is_asynchronous and workload != "bank":
@@ -180,36 +210,54 @@ def _exemptions(options: Options, workload: str) -> tuple[Exemption, ...]:
 
 
 async def client(cluster: Cluster, options: Options, node: str, primary: str) -> Any:
-    """A client of the primary, wherever libpq finds that, which may read from its own node."""
+    """Open a workload's client on the node. `primary` is the libpq connection string for its writes."""
     from splitbrain.harness.systems.postgres_client import PostgresClient  # its library may be missing
 
     near = f"host={cluster.address(node)}" if options.reads == "stale" else primary
     commit = None
-    if _setting(options, "synchronous_commit") == "mixed":
+    if setting(options, "synchronous_commit") == "mixed":
         commit = "on" if node == options.nodes[0] else "off"
+    isolation, write, think_ms = (setting(options, name) for name in ("isolation", "write", "think_time"))
     return await cluster.client(
-        PostgresClient, primary, near, _setting(options, "isolation"), commit, at=node
+        PostgresClient, primary, near, isolation, commit, write, float(think_ms), at=node
     )
 
 
 async def followed(cluster: Cluster, options: Options, primary: str) -> bool:
-    """Whether all other nodes stream from the primary, and have replayed what it had when asked.
+    """Return whether all other nodes stream from the primary, and have replayed its current log.
 
     The state alone is no proof: it stays "streaming" while TCP backs off after a partition.
     """
-    query = "SELECT count(*), pg_current_wal_flush_lsn() FROM pg_stat_replication WHERE state = 'streaming'"
-    streaming, _, position = (await ask(cluster, primary, query)).partition("|")
-    if streaming != str(len(options.nodes) - 1):
+    count = "SELECT count(*), pg_current_wal_flush_lsn() FROM pg_stat_replication WHERE state = 'streaming'"
+    streaming, _, position = (await ask(cluster, primary, count)).partition("|")
+    if not streaming or int(streaming) < len(options.nodes) - 1:
         return False
-    replayed = f"SELECT pg_last_wal_replay_lsn() >= '{position}'"
-    return all([await ask(cluster, node, replayed) == "t" for node in options.nodes if node != primary])
+    replayed = f"SELECT (pg_last_wal_replay_lsn() >= '{position}')::text"
+    return all([await ask(cluster, node, replayed) == "true" for node in options.nodes if node != primary])
 
 
-async def ask(cluster: Cluster, node: str, query: str) -> str:
-    """What the node's server answers; "" if it does not."""
-    connection = f"host={cluster.address(node)} user=postgres connect_timeout=2"
-    told = await cluster.run(node, ["psql", connection, "--no-psqlrc", "-Atc", query], timeout=3)
-    return told.stdout.decode().strip()
+async def query(
+    cluster: Cluster, node: str, statement: str, parameters: str = "", timeout: float = _QUERY_SECONDS
+) -> list[tuple[Any, ...]]:
+    """Return the rows of a statement on the node's server. Raises Refused, Indeterminate or TimeoutError."""
+    from splitbrain.harness.systems.postgres_client import Administrator  # its library may be missing
+
+    async with asyncio.timeout(timeout):
+        session = await cluster.client(Administrator, cluster.address(node), parameters, at=node)
+        try:
+            rows: list[tuple[Any, ...]] = await session.query(statement)
+            return rows
+        finally:
+            await session.close()
+
+
+async def ask(cluster: Cluster, node: str, statement: str) -> str:
+    """Return the first row of a statement as text, with "|" between columns; "" if the server gives none."""
+    try:
+        rows = await query(cluster, node, statement)
+    except (Refused, Indeterminate, TimeoutError):
+        return ""
+    return "|".join(map(str, rows[0])) if rows else ""
 
 
 KNOWN = (

@@ -1,10 +1,9 @@
-"""A client of PostgreSQL, whoever runs the servers: the library `psycopg`, one connection a client.
-
-CREATE TABLE kv (key text PRIMARY KEY, value jsonb); CREATE SEQUENCE ids
-"""
+"""PostgreSQL clients, on the library `psycopg`. They use the table `kv` and the sequence `ids`."""
 
 from __future__ import annotations
 
+import random
+import time
 from typing import Any, LiteralString
 
 import psycopg
@@ -13,62 +12,77 @@ from psycopg.types.json import Jsonb
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 
 CONNECT_SECONDS = 2
-"""libpq allows no less."""
-SET = "INSERT INTO kv VALUES (%s, %s) ON CONFLICT (key) DO UPDATE SET value = "
+"""The shortest connection timeout that libpq accepts."""
+SET = "INSERT INTO kv VALUES (%(key)s, %(value)s) ON CONFLICT (key) DO UPDATE SET value = "
+_THINK_CHANCE = 1 / 6
+_INSERT = "INSERT INTO kv VALUES (%(key)s, %(value)s)"
 
 
 class PostgresClient:
-    """`Interactive`, `Numbering`, `Counting`, and a `KV`. `primary`, `near`: whom it asks for writes and for
-    reads, as libpq has it ("host=10.0.0.1"); where these are two, a transaction is with whoever suits its
-    first statement. `commit`: the session's `synchronous_commit`; None keeps the server's."""
+    """A workload's client. Implements `KV`, `Interactive`, `Numbering` and `Counting`.
 
-    def __init__(self, primary: str, near: str, isolation: str, commit: str | None = None) -> None:
+    `primary` and `near` are libpq connection strings, for writes and for reads. If they differ, a transaction
+    runs on the server that suits its first statement. `commit` is the session's `synchronous_commit`, or None
+    for the server's. `postgres_settings` describes `write` and `think_ms`.
+    """
+
+    def __init__(
+        self,
+        primary: str,
+        near: str,
+        isolation: str,
+        commit: str | None = None,
+        write: str = "upsert",
+        think_ms: float = 0.0,
+    ) -> None:
         self._primary, self._near = primary, near
         self._isolation, self._commit = isolation, commit
+        self._write, self._think_ms = write, think_ms
         self._connections: dict[str, psycopg.Connection[Any]] = {}
-        self._begun = False
-        self._within: psycopg.Connection[Any] | None = None
-        """The connection that the open transaction is on, once it has a statement."""
+        self._has_begun = False
+        self._transaction: psycopg.Connection[Any] | None = None
+        """The connection of the open transaction, once that has a statement."""
         self._connect(near)
 
     def read(self, key: str) -> Any:
-        found = self._ask("SELECT value FROM kv WHERE key = %s", key).fetchone()
+        found = self._execute(self._near, "SELECT value FROM kv WHERE key = %s", [key]).fetchone()
         return found and found[0]
 
     def scan(self, prefix: str) -> dict[str, Any]:
-        return dict(self._ask("SELECT key, value FROM kv WHERE starts_with(key, %s)", prefix).fetchall())
+        statement: LiteralString = "SELECT key, value FROM kv WHERE starts_with(key, %s)"
+        return dict(self._execute(self._near, statement, [prefix]).fetchall())
 
     def write(self, key: str, value: Any) -> None:
-        self._tell(SET + "excluded.value", key, Jsonb(value))
+        self._put(key, value, "%(value)s")
 
     def append(self, key: str, element: Any) -> None:
-        self._tell(SET + "kv.value || excluded.value", key, Jsonb([element]))
+        self._put(key, [element], "kv.value || %(value)s")
 
     def cas(self, key: str, old: Any, new: Any) -> bool:
+        statement: LiteralString = "UPDATE kv SET value = %(value)s WHERE key = %(key)s AND value = %(old)s"
         if old is None:
-            done = self._tell("INSERT INTO kv VALUES (%s, %s) ON CONFLICT DO NOTHING", key, Jsonb(new))
-        else:
-            replace: LiteralString = "UPDATE kv SET value = %s WHERE key = %s AND value = %s"
-            done = self._tell(replace, Jsonb(new), key, Jsonb(old))
-        return done.rowcount == 1
+            statement = _INSERT + " ON CONFLICT DO NOTHING"
+        arguments = {"key": key, "value": Jsonb(new), "old": Jsonb(old)}
+        return self._execute(self._primary, statement, arguments).rowcount == 1
 
     def delete(self, key: str) -> None:
-        self._tell("DELETE FROM kv WHERE key = %s", key)
+        self._execute(self._primary, "DELETE FROM kv WHERE key = %s", [key])
 
     def add(self, key: str, amount: int) -> None:
-        self._tell(SET + "to_jsonb(kv.value::int + excluded.value::int)", key, Jsonb(amount))
+        self._put(key, amount, "to_jsonb(kv.value::int + %(value)s::int)")
 
     def count(self, key: str) -> int:
         return self.read(key) or 0
 
     def generate(self, name: str) -> int:
-        ((number,),) = self._tell("SELECT nextval('ids')").fetchall()
+        ((number,),) = self._execute(self._primary, "SELECT nextval('ids')").fetchall()
         return int(number)
 
     def begin(self) -> None:
-        self._begun, self._within = True, None
+        self._has_begun, self._transaction = True, None
 
     def commit(self) -> None:
+        self._think()
         self._end("COMMIT")
 
     def rollback(self) -> None:
@@ -78,52 +92,81 @@ class PostgresClient:
         for connection in self._connections.values():
             connection.close()
 
-    def _end(self, how: LiteralString) -> None:
-        connection, self._begun, self._within = self._within, False, None
-        if connection is not None and _done(connection, how).statusmessage != how:
+    def _put(self, key: str, value: Any, updated: LiteralString) -> None:
+        """Insert `value`, or set an existing row to the expression `updated`."""
+        arguments = {"key": key, "value": Jsonb(value)}
+        if self._write == "savepoint" and self._has_begun:
+            self._execute(self._primary, "SAVEPOINT before_write")
+        if self._write == "update-insert":
+            update = "UPDATE kv SET value = " + updated + " WHERE key = %(key)s"
+            if self._execute(self._primary, update, arguments).rowcount == 0:
+                self._execute(self._primary, _INSERT, arguments)  # a concurrent insert makes it fail
+        else:
+            self._execute(self._primary, SET + updated, arguments)
+
+    def _think(self) -> None:
+        if self._think_ms and self._transaction is not None and random.random() < _THINK_CHANCE:
+            time.sleep(random.uniform(0, self._think_ms) / 1000)
+
+    def _end(self, command: LiteralString) -> None:
+        connection, self._has_begun, self._transaction = self._transaction, False, None
+        if connection is not None and _execute(connection, command).statusmessage != command:
             raise Refused("the transaction was rolled back")
 
-    def _ask(self, statement: LiteralString, *arguments: Any) -> psycopg.Cursor[Any]:
-        return self._do(self._near, statement, arguments)
-
-    def _tell(self, statement: LiteralString, *arguments: Any) -> psycopg.Cursor[Any]:
-        return self._do(self._primary, statement, arguments)
-
-    def _do(self, server: str, statement: LiteralString, arguments: tuple[Any, ...]) -> psycopg.Cursor[Any]:
-        connection = self._within or self._connect(server)
-        if self._begun and self._within is None:
-            _done(connection, "BEGIN")
-            self._within = connection
-        return _done(connection, statement, arguments)
+    def _execute(self, server: str, statement: LiteralString, arguments: Any = ()) -> psycopg.Cursor[Any]:
+        self._think()
+        connection = self._transaction or self._connect(server)
+        if self._has_begun and self._transaction is None:
+            _execute(connection, "BEGIN")
+            self._transaction = connection
+        return _execute(connection, statement, arguments)
 
     def _connect(self, server: str) -> psycopg.Connection[Any]:
         if server not in self._connections:
             isolation = self._isolation
             if isolation == "serializable" and server != self._primary:
-                isolation = "repeatable-read"  # the strictest that a replica has
+                isolation = "repeatable-read"  # the strictest level on a standby
             parameters = "-c default_transaction_isolation=" + isolation.replace("-", r"\ ")
             if self._commit is not None:
                 parameters += f" -c synchronous_commit={self._commit}"
-            try:
-                self._connections[server] = psycopg.connect(
-                    server,
-                    user="postgres",
-                    dbname="postgres",
-                    autocommit=True,
-                    connect_timeout=CONNECT_SECONDS,
-                    options=parameters,
-                )
-            except psycopg.Error as error:
-                raise Refused(str(error)) from error
+            self._connections[server] = _connect(server, parameters)
         return self._connections[server]
 
 
-def _done(
-    connection: psycopg.Connection[Any], statement: LiteralString, arguments: tuple[Any, ...] = ()
+class Administrator:
+    """A session of the adapter, for status queries and maintenance. `parameters` is libpq's `options`."""
+
+    def __init__(self, address: str, parameters: str = "") -> None:
+        self._connection = _connect(f"host={address}", parameters)
+
+    def query(self, statement: LiteralString) -> list[tuple[Any, ...]]:
+        cursor = _execute(self._connection, statement)
+        return cursor.fetchall() if cursor.description else []
+
+    def close(self) -> None:
+        self._connection.close()
+
+
+def _connect(server: str, parameters: str) -> psycopg.Connection[Any]:
+    try:
+        return psycopg.connect(
+            server,
+            user="postgres",
+            dbname="postgres",
+            autocommit=True,
+            connect_timeout=CONNECT_SECONDS,
+            options=parameters,
+        )
+    except psycopg.Error as error:
+        raise Refused(str(error)) from error
+
+
+def _execute(
+    connection: psycopg.Connection[Any], statement: LiteralString, arguments: Any = ()
 ) -> psycopg.Cursor[Any]:
     try:
-        return connection.execute(statement, arguments)
+        return connection.execute(statement, arguments or None)
     except psycopg.Error as error:
-        if error.diag.severity_nonlocalized == "ERROR":  # the server has undone it, and goes on
+        if error.diag.severity_nonlocalized == "ERROR":  # the server aborted the transaction, and still runs
             raise Refused(str(error)) from error
         raise Indeterminate(str(error)) from error
