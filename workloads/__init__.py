@@ -27,6 +27,7 @@ def registry() -> Mapping[str, str]:
         "kafka": "splitbrain.workloads.kafka:Kafka",
         "revisions": "splitbrain.workloads.revisions:Revisions",
         "stream": "splitbrain.workloads.stream:Stream",
+        "inserts": "splitbrain.workloads.inserts:Inserts",
         "stack": "splitbrain.workloads.data_types:Stack",
         "priority-queue": "splitbrain.workloads.data_types:PriorityQueue",
         "log": "splitbrain.workloads.data_types:Log",

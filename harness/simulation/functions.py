@@ -28,6 +28,7 @@ FUNCTIONS: Mapping[str, tuple[str, ...]] = {
     "kafka": ("send", "poll", "commit", "resume", "drain"),
     "revisions": ("write", "read", "compact", "watch", "poll"),
     "stream": ("publish", "flush", "exists", "read"),
+    "inserts": ("txn",),
     "stack": ("push", "pop", "peek"),
     "priority-queue": ("insert", "delete-min", "peek"),
     "log": ("append", "read", "tail"),
