@@ -108,7 +108,7 @@ def is_setting(text: str) -> bool:
 def unknown_setting(system: System, setting: str) -> str | None:
     """Return an error message if the system does not accept the name in "name=value", and otherwise None."""
     name = setting.partition("=")[0]
-    if system.settings is None or name in system.settings:
+    if system.settings is None or name in system.settings or getattr(system, "accepts_other_settings", False):
         return None
     known = (
         f"there are {', '.join(system.settings)}" if system.settings else "its adapter lists no `settings`"
@@ -239,7 +239,10 @@ class System(Protocol):
     first."""
     settings: Sequence[str] | None = ()
     """The names that `--setting` and `--upgrade-to` accept; `start` finds their values in `options.extra`.
-    None accepts every name, and leaves validation to `missing` or to the system."""
+    None accepts every name, and leaves validation to `missing` or to the system.
+
+    An adapter that lists names and also sets `accepts_other_settings = True` accepts every name too. The list
+    then holds the harmless ones, which a stored scenario may set without `--trust`."""
     packages: tuple[str, ...] = DEFAULT_PACKAGES
     """Import names of the Python packages that the system's agent needs on a node. Worlds whose nodes have
     their own file system send these, with their dependencies."""

@@ -1,36 +1,34 @@
-"""ZooKeeper: a tree of small nodes, written through a leader and read from any server.
+"""The adapter for ZooKeeper 3.5 and newer. It needs the library `kazoo`.
 
-Needs Debian's zookeeper, and the library `kazoo`. Each client speaks to one server, which answers reads
-from what it has; with `--reads=consistent` it first has to catch up with the leader (`sync`). There is no
-`delete`: a node that is created anew begins with version 0 again, and a compare-and-set takes it for the one
-before.
+It runs Debian's package by default. `--agent="java -cp '/opt/zookeeper/lib/*'"` runs any other release.
+
+Each client uses one server, which serves reads from its own state. With `--reads=consistent`, the client
+first makes that server catch up with the leader (`sync`).
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
-import logging
 import re
-import shlex
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
+from typing import TYPE_CHECKING, Any, Literal
 
-from splitbrain.harness.systems import Exemption, Options, Promise, System
+from splitbrain.harness.systems import Exemption, Options, Promise, System, zookeeper_jvm
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import Known, lacking
 from splitbrain.harness.systems.settings import configurations
 from splitbrain.harness.systems.streams import open_stream
+from splitbrain.harness.systems.zookeeper_client import ANSWER_SECONDS as ANSWER_SECONDS
+from splitbrain.harness.systems.zookeeper_client import CLIENT_PORT, ZooKeeperAdmin
+from splitbrain.harness.systems.zookeeper_client import SESSION_SECONDS as SESSION_SECONDS
+from splitbrain.harness.systems.zookeeper_client import ZooKeeperKV as ZooKeeperKV
+from splitbrain.harness.systems.zookeeper_jvm import CLASSES as CLASSES
+from splitbrain.harness.systems.zookeeper_search import SEARCH_SPACE
 from splitbrain.harness.worlds import Cluster
 
-if TYPE_CHECKING:  # a client may live on a host that has nothing but Python: histories need more
+if TYPE_CHECKING:  # clients import adapters on hosts that have only the standard library
     from splitbrain.harness.history import Versioned
-
-with suppress(ImportError):  # `missing` tells
-    from kazoo.client import KazooClient
-    from kazoo.exceptions import BadVersionError, KazooException, NodeExistsError, NoNodeError
-    from kazoo.handlers.threading import KazooTimeoutError
 
 INTERNALS = "ZooKeeper documentation, Internals: Consistency Guarantees"
 RECIPES = "ZooKeeper documentation, Recipes and Solutions: Locks"
@@ -40,29 +38,49 @@ UNSYNCED = Exemption(
 )
 
 SCRIPT = "/usr/share/zookeeper/bin/zkServer.sh"
-CLASSES = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar"
-JAVA = ("java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", CLASSES)
-"""`--agent` replaces this command, as in `--agent="java -cp /opt/zookeeper/lib/*"`."""
-CONFIGURATION = """dataDir={home}/data
-clientPort=2181
-tickTime=200
-initLimit=50
-syncLimit=10
-preAllocSize=1024
-admin.enableServer=false
-4lw.commands.whitelist=srvr
+"""A file that shows that Debian's package is installed."""
+CONFIGURATION = {
+    "tickTime": "200",
+    "initLimit": "20",
+    "syncLimit": "10",
+    "preAllocSize": "1024",
+    "maxClientCnxns": "0",  # all clients share one address
+    "admin.enableServer": "false",
+    "4lw.commands.whitelist": "srvr",
+    "standaloneEnabled": "false",
+    "reconfigEnabled": "true",
+    "skipACL": "yes",  # otherwise only the superuser may reconfigure
+}
+"""The entries of zoo.cfg, unless a setting overrides them."""
+
+_TIMING = ("tickTime", "initLimit", "syncLimit")
+_RECONFIGURATION_SECONDS = 20.0
+"""The timeout for replacing a member, which may include an election."""
+_LOOKUP_SECONDS = 0.25
+"""The timeout for asking a server whether it leads. A paused server would otherwise delay every fault."""
+_OBSERVER_SECONDS = 0.5
+"""How long a demoted server stays an observer."""
+_SYNC_SNAPSHOTS = (
+    "if [ -f data/version-2/currentEpoch ]; then sync data/version-2/snapshot.*; "
+    "else (until [ -f data/version-2/currentEpoch ]; do sleep 0.1; done; sync data/version-2/snapshot.*) & fi"
+)
+"""A shell command that syncs a server's first snapshot, or at a restart those that the purge task may keep.
+
+ZooKeeper leaves that to the kernel's writeback, and cannot start without a snapshot. In production the
+writeback has long happened, but a run is so short that nearly every power cut would hit this one window.
 """
-SESSION_SECONDS = 2.0
-"""A lock is its holder's for so long without a sign."""
-ANSWER_SECONDS = 3.0
+
+Role = Literal["participant", "observer"]
 
 
 class ZooKeeper(System):
-    """One ensemble; every node is a server of it."""
+    """A ZooKeeper ensemble in which every node is a voting server."""
 
     name = "zookeeper"
-    settings = ("forceSync",)
-    """Whether a server syncs its log before it acknowledges a write: yes or no."""
+    search_space = SEARCH_SPACE
+    settings = ("forceSync", *(setting.name for setting in SEARCH_SPACE.settings))
+    accepts_other_settings = True
+    """Any key of zoo.cfg is a setting, and so is any system property, without its prefix "zookeeper."."""
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         register = "Writes are linearizable; a server answers reads from its own state, which may be stale"
@@ -72,50 +90,82 @@ class ZooKeeper(System):
                 "that they lead"
             )
         lock = "A holder may lose the lock without knowing it; transaction ids are fencing tokens"
+        multi = "A multi is one linearizable write, so transactions that check their reads are as well"
         unless = (UNSYNCED,) if any(map(_skips_fsync, configurations(options))) else ()
         return {
             "register": Promise(register, INTERNALS, "consistent-prefix", unless=unless),
             "ids": Promise("The number of a sequence node is unique to its parent", GUIDE, unless=unless),
             "lock": Promise(lock, RECIPES, unless=unless),
+            "append": Promise(multi, INTERNALS, unless=unless),
         }
 
     def missing(self, options: Options) -> str | None:
-        sync = [(one.extra or {}).get("forceSync", "yes") for one in configurations(options)]
-        wrong = [one for one in sync if one not in ("yes", "no")]
         programs = {} if options.agent else {"java": "default-jre-headless", SCRIPT: "zookeeper"}
-        return lacking(programs, {"kazoo": "kazoo"}) or (
-            f"forceSync is yes or no, not {wrong[0]!r}" if wrong else None
-        )
+        mistakes = map(_find_wrong_setting, configurations(options))
+        return lacking(programs, {"kazoo": "kazoo"}) or next(filter(None, mistakes), None)
+
+    def files(self, record: str) -> Sequence[str]:
+        return {"log": ("version-2/log.*",), "snapshot": ("version-2/snapshot.*",)}.get(record, ("**",))
 
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
-        servers = [f"server.{n}={cluster.address(one)}:2888:3888" for n, one in enumerate(options.nodes, 1)]
-        text = CONFIGURATION.format(home=cluster.home(node)) + "\n".join(servers)
-        await cluster.write(node, "zoo.cfg", text.encode())
+        members = [_format_member(cluster, options, one, "participant") for one in options.nodes]
+        await cluster.write(node, "zoo.cfg", "\n".join(members).encode())
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        """The server's number is written each time: a power cut may have taken it."""
-        server = shlex.join([*_java(options), "org.apache.zookeeper.server.quorum.QuorumPeerMain", "zoo.cfg"])
-        number = options.nodes.index(node) + 1
-        await cluster.start(node, ["sh", "-c", f"echo {number} > data/myid && exec {server}"], {})
+        # The server records the membership in zoo.cfg, so those lines must survive a change of settings.
+        members = re.findall(
+            r"(?m)^(?:server\.\d+|dynamicConfigFile)=.*", (await cluster.read(node, "zoo.cfg")).decode()
+        )
+        entries = {"dataDir": f"{cluster.home(node)}/data", **CONFIGURATION, **(options.extra or {})}
+        lines = [*(f"{name}={value}" for name, value in entries.items()), *members, ""]
+        await cluster.write(node, "zoo.cfg", "\n".join(lines).encode())
+        main = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
+        server = zookeeper_jvm.build_script(options, main, f"{cluster.home(node)}/zoo.cfg")
+        # A power cut may have discarded the id, so each start writes it.
+        script = f"echo {_get_id(options, node)} > data/myid || exit; {_SYNC_SNAPSHOTS}; {server}"
+        await cluster.start(node, ["sh", "-c", script], zookeeper_jvm.ENVIRONMENT)
+
+    async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
+        await super().await_ready(cluster, options, timeout)
+        if not options.adopted:
+            await zookeeper_jvm.create_archive(cluster, options, options.nodes[-1])
 
     async def version(self, cluster: Cluster, options: Options) -> str:
-        told = re.search(r"version: ([\d.]+)", await _state(cluster, options.nodes[0]))
-        return told[1] if told else ""
+        found = re.search(r"version: ([\d.]+)", await _fetch_status(cluster, options.nodes[0]))
+        return found[1] if found else ""
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
-        """Whether every server follows the leader, or leads."""
-        said = await asyncio.gather(*(_state(cluster, node) for node in options.nodes))
-        return all("Mode: " in one for one in said)
+        """Return whether every server leads, follows or observes."""
+        statuses = await asyncio.gather(*(_fetch_status(cluster, node) for node in options.nodes))
+        return all(re.search(r"Mode: (?!read-only)", status) for status in statuses)
 
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
-        """The one that leads in the latest epoch, which is in the upper half of transaction ids."""
-        said = await asyncio.gather(*(_state(cluster, node) for node in options.nodes))
+        """Return the leader with the highest epoch, which is the upper half of a transaction id."""
+        statuses = await asyncio.gather(
+            *(_fetch_status(cluster, node, _LOOKUP_SECONDS) for node in options.nodes)
+        )
         epochs = {
             node: int(found[1], 16) >> 32
-            for node, one in zip(options.nodes, said, strict=True)
-            if (found := re.search(r"Zxid: (0x\w+)\nMode: leader", one))
+            for node, status in zip(options.nodes, statuses, strict=True)
+            if (found := re.search(r"Zxid: (0x\w+)\nMode: leader", status))
         }
         return max(epochs, key=epochs.__getitem__, default=None)
+
+    def recovery_bound(self, options: Options) -> float:
+        """Allow for detecting a dead leader, two elections that time out, and slow starts of the JVM."""
+        entries = {**CONFIGURATION, **(options.extra or {})}
+        tick, init, sync = (
+            int(entries[name] if entries[name].isdecimal() else CONFIGURATION[name]) for name in _TIMING
+        )
+        return tick * (sync + 2 * init) / 1000 + 10.0
+
+    def fault_seconds(self, options: Options) -> float:
+        return 6.0  # a server detects the loss of its leader after 2 s, and an election takes 1 to 2 s
+
+    async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
+        return await cluster.client(ZooKeeperKV, cluster.address(node), options.reads == "consistent")
+
+    # --- Replicated
 
     def replicas(self, options: Options) -> Sequence[str]:
         return options.nodes
@@ -123,164 +173,134 @@ class ZooKeeper(System):
     async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
         from splitbrain.harness.history import Versioned
 
-        client = await cluster.client(ZooKeeperKV, cluster.address(node), False)
-        try:
-            return {key: Versioned(*one) for key, one in (await client.everything()).items()}
-        finally:
-            await client.close()
+        async with _open_admin(cluster, node) as admin:
+            return {path: Versioned(*znode) for path, znode in (await admin.read_tree()).items()}
 
-    def recovery_bound(self, options: Options) -> float:
-        return 15.0
+    # --- Maintainable
 
-    def fault_seconds(self, options: Options) -> float:
-        return 6.0  # a server without a leader knows it after 2 s, and an election takes 1 to 2 s
+    operations = ("demotion",)
+    """A demotion makes a server an observer for a moment. If the server leads, another takes over."""
 
-    async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
-        return await cluster.client(ZooKeeperKV, cluster.address(node), options.reads == "consistent")
+    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+        await _demote_and_promote(cluster, options, node)
 
+    # --- Reconfigurable
 
-class ZooKeeperKV:
-    """One session. Values travel as JSON."""
+    async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
+        """Remove the server before its data, so that no quorum counts on what it had acknowledged."""
+        async with asyncio.timeout(_RECONFIGURATION_SECONDS):
+            await _ensure_role(cluster, options, node, None)
+            await cluster.wipe(node)
+            await cluster.run(node, ["sh", "-c", 'rm -f -- "$0"/zoo.cfg.*', cluster.home(node)])
+            await self.install(cluster, options, node)
+            await _ensure_role(cluster, options, node, "participant")
 
-    def __init__(self, address: str, sync: bool) -> None:
-        quiet = logging.getLogger("kazoo")
-        quiet.setLevel(logging.CRITICAL)  # it tells of every connection that is lost
-        self._client = KazooClient(f"{address}:2181", timeout=SESSION_SECONDS, logger=quiet)
-        self._sync = sync
-        self._locks: dict[str, str] = {}
-        """The node that each lock is, by key."""
-        try:
-            self._client.start(timeout=ANSWER_SECONDS)
-        except (KazooException, KazooTimeoutError) as error:
-            raise Refused(f"no session: {error}") from error
+    async def is_whole(self, cluster: Cluster, options: Options) -> bool:
+        voters = {_get_id(options, node): "participant" for node in options.nodes}
 
-    def read(self, key: str) -> Any:
-        if self._sync:
-            self._do("sync", _path(key))
-        try:
-            return json.loads(self._do("get", _path(key))[0])
-        except NoNodeError:
-            return None
+        async def has_all_voters(node: str) -> bool:
+            async with _open_admin(cluster, node) as admin:  # a new session needs a working quorum
+                return bool((await admin.read_members())[0] == voters)
 
-    def write(self, key: str, value: Any) -> None:
-        try:
-            self._do("set", _path(key), _data(value))
-        except NoNodeError:
-            if not self.cas(key, None, value):
-                raise Refused("another one created it") from None
-
-    def cas(self, key: str, old: Any, new: Any) -> bool:
-        try:
-            if old is None:
-                self._do("create", _path(key), _data(new))
-                return True
-            found, stat = self._do("get", _path(key))
-            if json.loads(found) != old:
-                return False
-            self._do("set", _path(key), _data(new), version=stat.version)
-        except (NoNodeError, NodeExistsError, BadVersionError):
+        if (options.extra or {}).get("reconfigEnabled") == "false" or not await self.settled(
+            cluster, options
+        ):
             return False
-        return True
+        return all(await asyncio.gather(*map(has_all_voters, options.nodes)))
 
-    def generate(self, name: str) -> int:
-        return _number(self._do("create", f"{_path(name)}/", sequence=True, makepath=True))
+    async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
+        """Demote the leader. ZooKeeper itself picks the successor, which may be another node."""
+        leader = await self.leader(cluster, options)
+        if leader not in (None, node):
+            await _demote_and_promote(cluster, options, str(leader))
+        return await self.leader(cluster, options) == node
 
-    def everything(self) -> dict[str, tuple[str, int]]:
-        """All nodes but the server's own, each with its data and the transaction that last wrote it."""
-        found = {}
-        level = [f"/{name}" for name in self._do("get_children", "/") if name != "zookeeper"]
-        try:
-            while level:
-                asked = [(path, self._client.get_async(path)) for path in level]
-                below = []
-                for path, answer in asked:
-                    data, stat = self._get(answer)
-                    found[path[1:]] = data.decode(), stat.mzxid
-                    if stat.numChildren:
-                        below.append((path, self._client.get_children_async(path)))
-                level = [f"{path}/{name}" for path, answer in below for name in self._get(answer)]
-        except NoNodeError as error:
-            raise Refused("nodes vanish meanwhile") from error
-        return found
 
-    # --- Locks, as the recipe has them: the first of the nodes that end with their sessions
+@asynccontextmanager
+async def _open_admin(cluster: Cluster, node: str) -> AsyncIterator[Any]:
+    admin = await cluster.client(ZooKeeperAdmin, cluster.address(node))
+    try:
+        yield admin
+    finally:
+        await admin.close()
 
-    def acquire(self, key: str) -> int:
-        node, stat = self._do(
-            "create", f"{_path(key)}/", ephemeral=True, sequence=True, makepath=True, include_data=True
+
+async def _demote_and_promote(cluster: Cluster, options: Options, node: str) -> None:
+    """Make the node an observer and then a voter again. If there is an observer already, only promote that.
+
+    A fault may prevent the promotion. The ensemble is then still valid, with one voter less.
+    """
+    async with _open_admin(cluster, node) as admin:
+        roles, version = await admin.read_members()
+        observers = [one for one in options.nodes if roles.get(_get_id(options, one)) == "observer"]
+        if not observers:
+            if len(roles) < max(3, len(options.nodes)):
+                raise Refused("the ensemble has too few voters")
+            with suppress(Indeterminate):  # a server that changes its role drops its connections
+                await admin.reconfigure(_format_member(cluster, options, node, "observer"), None, version)
+    await asyncio.sleep(0 if observers else _OBSERVER_SECONDS)
+    async with asyncio.timeout(ANSWER_SECONDS):
+        await _ensure_role(cluster, options, (observers or [node])[0], "participant", may_add=False)
+
+
+async def _ensure_role(
+    cluster: Cluster, options: Options, node: str, role: Role | None, *, may_add: bool = True
+) -> None:
+    """Reconfigure until the node has this role, or is no member if `role` is None. There is no timeout.
+
+    `may_add`: whether to add a node that is no member. If not, such a node is left alone.
+    """
+    member = _get_id(options, node)
+    change = (_format_member(cluster, options, node, role), None) if role else (None, str(member))
+    while True:
+        for other in options.nodes:
+            if other == node or "Mode: " not in await _fetch_status(cluster, other):
+                continue
+            with suppress(Refused, Indeterminate):
+                async with _open_admin(cluster, other) as admin:
+                    roles, version = await admin.read_members()
+                    if roles.get(member) != role and (may_add or member in roles):
+                        await admin.reconfigure(*change, version)
+                    return
+        await asyncio.sleep(0.1)
+
+
+def _get_id(options: Options, node: str) -> int:
+    return options.nodes.index(node) + 1
+
+
+def _format_member(cluster: Cluster, options: Options, node: str, role: Role) -> str:
+    return f"server.{_get_id(options, node)}={cluster.address(node)}:2888:3888:{role};{CLIENT_PORT}"
+
+
+def _find_wrong_setting(options: Options) -> str | None:
+    """Return an error message if a setting is unknown or has a value that the adapter cannot interpret."""
+    settings = options.extra or {}
+    if settings.get("forceSync", "yes") not in ("yes", "no"):
+        return f"forceSync is yes or no, not {settings['forceSync']!r}"
+    for name in _TIMING:
+        if not settings.get(name, "1").isdecimal():
+            return f"{name} is a whole number, not {settings[name]!r}"
+    if name := zookeeper_jvm.find_unknown_setting(options) or "":
+        return (
+            f"this version of ZooKeeper has no setting {name!r}; see Configuration Parameters in its "
+            "Administrator's Guide"
         )
-        line = sorted(map(_number, self._do("get_children", _path(key))))
-        if line[:1] != [_number(node)]:
-            with suppress(NoNodeError):  # the session has ended, and its node with it
-                self._do("delete", node)
-            raise Refused("another one has it")
-        self._locks[key] = node
-        return int(stat.czxid)
-
-    def use(self, key: str, token: int) -> None:
-        used = f"{_path(key)}.used"
-        try:
-            last, stat = self._do("get", used)
-            if json.loads(last) > token:
-                raise Refused("a later holder has written")
-            self._do("set", used, _data(token), version=stat.version)
-        except NoNodeError:
-            if not self.cas(f"{key}.used", None, token):
-                raise Refused("another holder has written") from None
-        except BadVersionError as error:
-            raise Refused("another holder has written") from error
-
-    def release(self, key: str) -> None:
-        if node := self._locks.pop(key, None):
-            with suppress(NoNodeError):
-                self._do("delete", node)
-
-    def close(self) -> None:
-        self._client.stop()
-        self._client.close()
-
-    def _do(self, what: str, *arguments: Any, **options: Any) -> Any:
-        return self._get(getattr(self._client, f"{what}_async")(*arguments, **options))
-
-    def _get(self, asked: Any) -> Any:
-        """The answer. Raises what a server says when it has done nothing, or else Indeterminate."""
-        try:
-            return asked.get(timeout=ANSWER_SECONDS)
-        except (NoNodeError, NodeExistsError, BadVersionError):
-            raise
-        except (KazooException, KazooTimeoutError) as error:
-            raise Indeterminate(f"{type(error).__name__} {error}") from error
-
-
-def _java(options: Options) -> list[str]:
-    """Return the command that runs a Java class with the server's properties."""
-    properties = [f"-Dzookeeper.{name}={value}" for name, value in (options.extra or {}).items()]
-    return [*(options.agent or JAVA), *properties]
+    return None
 
 
 def _skips_fsync(options: Options) -> bool:
-    given = [word for word in _java(options) if word.startswith("-Dzookeeper.forceSync=")]
-    return given[-1:] == ["-Dzookeeper.forceSync=no"]
+    flags = [
+        word for word in zookeeper_jvm.build_command(options) if word.startswith("-Dzookeeper.forceSync=")
+    ]
+    return flags[-1:] == ["-Dzookeeper.forceSync=no"]
 
 
-def _path(key: str) -> str:
-    return "/" + key.replace("/", ".")
-
-
-def _data(value: Any) -> bytes:
-    return json.dumps(value).encode()
-
-
-def _number(path: str) -> int:
-    """That of a sequence node."""
-    return int(path[-10:])
-
-
-async def _state(cluster: Cluster, node: str) -> str:
-    """What a server says of itself, or "": a process that is paused never answers."""
+async def _fetch_status(cluster: Cluster, node: str, timeout: float = 1.0) -> str:
+    """Return the server's response to `srvr`, or "" if it is down or does not respond in time."""
     try:
-        async with asyncio.timeout(1):
-            reader, writer = await open_stream(cluster, node, 2181)
+        async with asyncio.timeout(timeout):
+            reader, writer = await open_stream(cluster, node, CLIENT_PORT)
             try:
                 writer.write(b"srvr")
                 return (await reader.read()).decode()

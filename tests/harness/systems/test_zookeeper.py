@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import shutil
+import zipfile
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock, call
 
 import pytest
 
@@ -15,7 +17,7 @@ from splitbrain.harness.history import History, Op
 from splitbrain.harness.simulation.scenario import Scenario
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.zookeeper import SCRIPT, ZooKeeperKV
+from splitbrain.harness.systems.zookeeper import SCRIPT, ZooKeeper, ZooKeeperKV
 from tests.support import sessions
 
 pytest.importorskip("kazoo")
@@ -131,6 +133,67 @@ def test_a_wrong_setting_is_told_in_a_sentence() -> None:
         pytest.skip("zookeeper is not installed")
     options = Options(NODES, servers=3, extra={"forceSync": "maybe"})
     assert registry.system("zookeeper").missing(options) == "forceSync is yes or no, not 'maybe'"
+
+
+def test_settings_are_looked_up_in_the_jar_of_the_release(tmp_path: Path) -> None:
+    def constants(*texts: str) -> bytes:
+        return b"".join(b"\x01\x00%c%s" % (len(text), text.encode()) for text in texts)
+
+    with zipfile.ZipFile(tmp_path / "zookeeper-9.jar", "w") as jar:
+        jar.writestr("a/QuorumPeerConfig.class", constants("syncLimit"))
+        jar.writestr("a/Other.class", constants("zookeeper.snapCount", "jute.maxbuffer", "toString"))
+
+    def check(name: str) -> str | None:
+        agent = ["java", "-cp", f"{tmp_path}/*"]
+        return ZooKeeper().missing(Options(NODES, servers=3, agent=agent, extra={name: "5"}))
+
+    assert [check(name) for name in ("syncLimit", "snapCount", "jute.maxbuffer")] == [None] * 3
+    assert "has no setting 'snapcount'" in check("snapcount")
+    assert "has no setting 'toString'" in check("toString")
+
+
+def test_the_recovery_bound_follows_the_timeouts() -> None:
+    slow = Options(NODES, servers=3, extra={"tickTime": "2000"})
+    assert ZooKeeper().recovery_bound(slow) > 5 * ZooKeeper().recovery_bound(Options(NODES, servers=3))
+
+
+def transacting(*responses: Any, results: list[Any]) -> tuple[ZooKeeperKV, Mock]:
+    kv, session = client(*responses)
+    multi = Mock(**{"commit_async.return_value.get.return_value": results})
+    session.transaction = lambda: multi
+    return kv, multi
+
+
+def test_a_transaction_checks_every_key_that_it_read() -> None:
+    kv, multi = transacting((b"1", stat(6)), results=[True])
+    assert kv.write_all(
+        {"changed": 1, "new": 2, "blind": 3}, {"changed": 2, "new": 0, "read": 1, "absent": 0}
+    )
+    assert multi.method_calls[:-1] == [
+        call.set_data("/changed", b"1", 1),
+        call.create("/new", b"2"),
+        call.check("/read", 0),
+        call.create("/absent", b"null"),
+        call.delete("/absent"),
+        call.set_data("/blind", b"3", 6),
+    ]
+
+
+def test_a_transaction_does_not_return_stale_reads() -> None:
+    kv, _ = transacting((b"1", stat(3)), results=[BadVersionError()])
+    with pytest.raises(Refused):
+        kv.read_all(["x"])
+
+
+@pytest.mark.nightly
+def test_replaced_servers_end_with_the_same_tree(tmp_path: Path) -> None:
+    if shutil.which(SCRIPT) is None or shutil.which("java") is None:
+        pytest.skip("zookeeper is not installed")
+    options = ("--system=zookeeper", "--workload=append", "--nodes=3", "--rate=30", "--setting=snapCount=20")
+    ran = sessions.run(str(SUITE), *options, "--nemesis=membership", "--time-limit=15", cwd=tmp_path)
+    run = (tmp_path / "store" / "latest").resolve()
+    assert store.read_results(run).outcome == "valid", ran.stdout
+    assert any("Incremental reconfig" in log.read_text() for log in run.glob("nodes/*/log"))
 
 
 @pytest.mark.nightly

@@ -1,0 +1,229 @@
+"""Clients of one ZooKeeper server, through the library `kazoo`.
+
+There is no `delete`: a znode that is created again restarts at version 0, so a compare-and-set would mistake
+it for its predecessor.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+
+if TYPE_CHECKING:  # clients import this module on hosts that have only the standard library
+    from splitbrain.harness.history import Versioned
+
+with suppress(ImportError):  # the adapter's `missing` reports it
+    from kazoo.client import KazooClient
+    from kazoo.exceptions import BadVersionError, KazooException, NodeExistsError, NoNodeError
+    from kazoo.handlers.threading import KazooTimeoutError
+
+CLIENT_PORT = 2181
+SESSION_SECONDS = 2.0
+"""The session timeout. A client that is silent for this long loses its locks."""
+ANSWER_SECONDS = 3.0
+"""The timeout of a request."""
+
+
+class _Session:
+    """A session with one server. The constructor raises Refused if the server grants none."""
+
+    def __init__(self, address: str) -> None:
+        logger = logging.getLogger("kazoo")
+        logger.setLevel(logging.CRITICAL)  # kazoo logs every lost connection
+        self._client = KazooClient(f"{address}:{CLIENT_PORT}", timeout=SESSION_SECONDS, logger=logger)
+        try:
+            self._client.start(timeout=ANSWER_SECONDS)
+        except (KazooException, KazooTimeoutError) as error:
+            raise Refused(f"no session: {error}") from error
+
+    def close(self) -> None:
+        self._client.stop()
+        self._client.close()
+
+    def _request(self, method: str, *arguments: Any, **options: Any) -> Any:
+        return self._await_response(getattr(self._client, f"{method}_async")(*arguments, **options))
+
+    def _await_response(self, pending: Any) -> Any:
+        """Return the response. Errors that prove that nothing changed pass; others become Indeterminate."""
+        try:
+            return pending.get(timeout=ANSWER_SECONDS)
+        except (NoNodeError, NodeExistsError, BadVersionError):
+            raise
+        except (KazooException, KazooTimeoutError) as error:
+            raise Indeterminate(f"{type(error).__name__} {error}") from error
+
+
+class ZooKeeperKV(_Session):
+    """A workload's client. It stores values as JSON, and syncs before each read if `sync` is true."""
+
+    def __init__(self, address: str, sync: bool) -> None:
+        super().__init__(address)
+        self._sync = sync
+        self._locks: dict[str, str] = {}
+        """The znode of each lock that this client holds, by key."""
+
+    def read(self, key: str) -> Any:
+        if self._sync:
+            self._request("sync", _to_path(key))
+        try:
+            return json.loads(self._request("get", _to_path(key))[0])
+        except NoNodeError:
+            return None
+
+    def write(self, key: str, value: Any) -> None:
+        try:
+            self._request("set", _to_path(key), _encode(value))
+        except NoNodeError:
+            if not self.cas(key, None, value):
+                raise Refused("another client created the key") from None
+
+    def cas(self, key: str, old: Any, new: Any) -> bool:
+        try:
+            if old is None:
+                self._request("create", _to_path(key), _encode(new))
+                return True
+            found, stat = self._request("get", _to_path(key))
+            if json.loads(found) != old:
+                return False
+            self._request("set", _to_path(key), _encode(new), version=stat.version)
+        except (NoNodeError, NodeExistsError, BadVersionError):
+            return False
+        return True
+
+    def generate(self, name: str) -> int:
+        return _parse_sequence(self._request("create", f"{_to_path(name)}/", sequence=True, makepath=True))
+
+    # --- Transactions. A key's version is that of its znode plus 1, because 0 means a missing key.
+
+    def read_all(self, keys: Sequence[str]) -> dict[str, Versioned]:
+        """Read the keys from this server, and have the leader confirm that all of them are current."""
+        from splitbrain.harness.history import Versioned
+
+        found = {key: Versioned(*self._read_versioned(key)) for key in keys}
+        if not self.write_all({}, {key: one.version for key, one in found.items()}):
+            raise Refused("a key changed during the read")
+        return found
+
+    def write_all(self, values: Mapping[str, Any], versions: Mapping[str, int]) -> bool:
+        # ZooKeeper has no upsert, so even a blind write must know whether its key exists.
+        unread = {key: self._read_versioned(key)[1] for key in values if key not in versions}
+        multi = self._client.transaction()
+        for key, version in {**versions, **unread}.items():
+            path = _to_path(key)
+            if key in values and version:
+                multi.set_data(path, _encode(values[key]), version - 1)
+            elif key in values:
+                multi.create(path, _encode(values[key]))
+            elif version:
+                multi.check(path, version - 1)
+            else:  # the only way to assert that a znode is missing
+                multi.create(path, _encode(None))
+                multi.delete(path)
+        errors = [one for one in self._await_response(multi.commit_async()) if isinstance(one, Exception)]
+        if any(isinstance(one, (NoNodeError, NodeExistsError, BadVersionError)) for one in errors):
+            return False
+        if errors:
+            raise Indeterminate(", ".join(type(one).__name__ for one in errors))
+        return True
+
+    def _read_versioned(self, key: str) -> tuple[Any, int]:
+        try:
+            data, stat = self._request("get", _to_path(key))
+        except NoNodeError:
+            return None, 0
+        value = json.loads(data)
+        # A read may see the znode that another transaction creates and deletes to assert its absence.
+        return value, 0 if value is None else stat.version + 1
+
+    # --- Locks, as in ZooKeeper's recipe: the ephemeral znode with the lowest sequence number holds the lock.
+
+    def acquire(self, key: str) -> int:
+        znode, stat = self._request(
+            "create", f"{_to_path(key)}/", ephemeral=True, sequence=True, makepath=True, include_data=True
+        )
+        waiting = sorted(map(_parse_sequence, self._request("get_children", _to_path(key))))
+        if waiting[:1] != [_parse_sequence(znode)]:
+            with suppress(NoNodeError):  # the session has expired, which deleted the znode
+                self._request("delete", znode)
+            raise Refused("another client holds the lock")
+        self._locks[key] = znode
+        return int(stat.czxid)
+
+    def use(self, key: str, token: int) -> None:
+        used = f"{_to_path(key)}.used"
+        try:
+            last, stat = self._request("get", used)
+            if json.loads(last) > token:
+                raise Refused("a later holder has written")
+            self._request("set", used, _encode(token), version=stat.version)
+        except NoNodeError:
+            if not self.cas(f"{key}.used", None, token):
+                raise Refused("another holder has written") from None
+        except BadVersionError as error:
+            raise Refused("another holder has written") from error
+
+    def release(self, key: str) -> None:
+        if znode := self._locks.pop(key, None):
+            with suppress(NoNodeError):
+                self._request("delete", znode)
+
+
+class ZooKeeperAdmin(_Session):
+    """An operator's client."""
+
+    def read_tree(self) -> dict[str, tuple[str, int]]:
+        """Return the data and the last transaction id of each znode outside /zookeeper, by path."""
+        found = {}
+        level = [f"/{name}" for name in self._request("get_children", "/") if name != "zookeeper"]
+        try:
+            while level:
+                requests = [(path, self._client.get_async(path)) for path in level]
+                parents = []
+                for path, pending in requests:
+                    data, stat = self._await_response(pending)
+                    found[path[1:]] = (data or b"").decode(errors="backslashreplace"), stat.mzxid
+                    if stat.numChildren:
+                        parents.append((path, self._client.get_children_async(path)))
+                level = [
+                    f"{path}/{name}" for path, pending in parents for name in self._await_response(pending)
+                ]
+        except NoNodeError as error:
+            raise Refused("a znode was deleted during the read") from error
+        return found
+
+    def read_members(self) -> tuple[dict[int, str], int]:
+        """Return each member's role, "participant" or "observer", by id, and the configuration's version."""
+        self._request("sync", "/zookeeper/config")
+        lines = self._request("get", "/zookeeper/config")[0].decode().split()
+        entries = dict(line.split("=", 1) for line in lines)
+        version = int(entries.pop("version", "0"), 16)
+        roles = {
+            int(name.removeprefix("server.")): "observer" if ":observer" in entry else "participant"
+            for name, entry in entries.items()
+        }
+        return roles, version
+
+    def reconfigure(self, joining: str | None, leaving: str | None, version: int) -> None:
+        """Add, change or remove a member. Raises Refused unless the configuration still has this version."""
+        try:
+            self._request("reconfig", joining, leaving, None, version)
+        except BadVersionError as error:
+            raise Refused("another reconfiguration came first") from error
+
+
+def _to_path(key: str) -> str:
+    return "/" + key.replace("/", ".")
+
+
+def _encode(value: Any) -> bytes:
+    return json.dumps(value).encode()
+
+
+def _parse_sequence(path: str) -> int:
+    """Return the number at the end of a sequence znode's name."""
+    return int(path[-10:])
