@@ -1,34 +1,38 @@
-"""Redis with Sentinel: a master, its replicas, and a sentinel on every node that may replace the master.
+"""The adapter for Redis or Valkey with Sentinel: a master, its replicas, and a sentinel on every node.
 
-Needs redis-server (or Valkey's) and redis-cli, and the library `redis`, which asks the sentinels who the
-master is. A failover loses what the new master had not received: Redis says so, and many forget it.
+It needs redis-server, redis-cli and the library `redis`. A failover loses the writes that the new master had
+not received, as Redis documents. What Redis does promise is that the replicas end with the master's data.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
 import re
 import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.systems import Exemption, Options, Promise, System
-from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
+from splitbrain.harness.systems import Exemption, Options, Promise, System, redis_admin
+from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import Known, lacking
-from splitbrain.harness.systems.settings import find_fixed, values
+from splitbrain.harness.systems.redis_admin import LOOKUP_SECONDS, SENTINEL_PORT, call
+from splitbrain.harness.systems.redis_client import ANSWER_SECONDS as ANSWER_SECONDS
+from splitbrain.harness.systems.redis_client import CAS as CAS
+from splitbrain.harness.systems.redis_client import SCAN as SCAN
+from splitbrain.harness.systems.redis_client import WAIT_MS as WAIT_MS
+from splitbrain.harness.systems.redis_client import RedisKV as RedisKV
+from splitbrain.harness.systems.redis_search import SENTINEL_SEARCH_SPACE
+from splitbrain.harness.systems.settings import configurations, find_fixed, values
 from splitbrain.harness.worlds import Cluster
 
-with suppress(ImportError):  # `missing` tells
-    from redis.backoff import NoBackoff
-    from redis.exceptions import ReadOnlyError, RedisError, ResponseError
-    from redis.retry import Retry
-    from redis.sentinel import Sentinel
+if TYPE_CHECKING:  # clients import adapters on hosts that have only the standard library
+    from splitbrain.harness.history import Versioned
 
 SENTINELS = "Redis documentation, High availability with Redis Sentinel"
 WAIT = "Redis documentation, WAIT"
 PERSISTENCE = "Redis documentation, Redis persistence"
+EVICTION = "Redis documentation, Key eviction"
 
 SERVER = "protected-mode no\nappendonly yes\nrepl-diskless-sync-delay 0\n"
 SENTINEL = """protected-mode no
@@ -38,34 +42,33 @@ sentinel failover-timeout main 3000
 """
 SYNCS = ("always", "everysec", "no")
 COLLECTIONS = ("queue", "stack", "priority-queue", "log", "mutable-set")
-"""Workloads on its lists, sets and sorted sets."""
-WAIT_MS = 500
-"""That a client waits for replicas to have its write."""
-ANSWER_SECONDS = 1.0
+"""The workloads that use lists, sets and sorted sets."""
 
-CAS = (
-    "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end redis.call('SET', KEYS[1], ARGV[2]) return 1"
-)
-SCAN = """local found = {}
-for _, key in ipairs(redis.call('KEYS', KEYS[1] .. '*')) do
-    found[#found + 1] = key
-    found[#found + 1] = redis.call('GET', key)
-end
-return found"""
+_SENTINEL_PREFIX = "sentinel."
+_OPERATIONS: Mapping[str, Sequence[Sequence[str]]] = {
+    "snapshot": [("BGSAVE",)],
+    "rewrite": [("BGREWRITEAOF",)],
+    "disconnection": [("CLIENT", "KILL", "TYPE", "slave"), ("CLIENT", "KILL", "TYPE", "master")],
+}
 
 
 class Redis(System):
-    """Clients ask the master alone, for reads as well."""
+    """A Redis master with replicas. Clients send all commands to the master, including reads."""
 
     name = "redis"
-    settings: Sequence[str] = ("appendfsync", "min-replicas-to-write", "wait")
-    """`wait`: how many replicas a client has confirm each write (WAIT). The others are the server's own."""
+    search_space = SENTINEL_SEARCH_SPACE
+    settings: Sequence[str] = ("min-replicas-to-write", "wait", *(one.name for one in search_space.settings))
+    accepts_other_settings = True
+    """Any directive of redis.conf is a setting, and `sentinel.NAME` sets a sentinel's option for the master.
+    `wait` is the number of replicas that must confirm each write of a client (WAIT)."""
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         source = WAIT if waits(options) else SENTINELS
         if len(options.nodes) == 1:
-            unless = _exemptions(options)
+            unless = _list_exemptions(options)
             alone = Promise("One server is linearizable", PERSISTENCE, "linearizable", unless=unless)
+            if values(options, "maxmemory-policy", "noeviction") != {"noeviction"}:
+                alone = Promise("An acknowledged write is not evicted", EVICTION, "linearizable", given=False)
             return dict.fromkeys(("register", "set", "counter", "ids", *COLLECTIONS), alone)
         return {
             "register": Promise("Single keys are linearizable", source, given=False),
@@ -87,11 +90,16 @@ class Redis(System):
         return ("appendonlydir/*.incr.aof",) if record == "log" else ("**",)
 
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
-        """Both write into their configuration who the master is: it is theirs from then on."""
-        master = cluster.address(options.nodes[0])
+        """Write the configuration files. The server and the sentinel record each failover in them."""
+        master, *replicas = map(cluster.address, options.nodes)
         server = SERVER if node == options.nodes[0] else f"{SERVER}replicaof {master} 6379\n"
         await cluster.write(node, "redis.conf", server.encode())
         sentinel = SENTINEL.format(master=master, quorum=len(options.nodes) // 2 + 1)
+        # A sentinel would take up to ten seconds to discover the replicas.
+        sentinel += "".join(f"sentinel known-replica main {replica} 6379\n" for replica in replicas)
+        for name, value in (options.extra or {}).items():
+            if name.startswith(_SENTINEL_PREFIX):
+                sentinel += f"sentinel {name.removeprefix(_SENTINEL_PREFIX)} main {value}\n"
         await cluster.write(node, "sentinel.conf", sentinel.encode())
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
@@ -99,30 +107,41 @@ class Redis(System):
         await cluster.start(node, ["sh", "-c", server], {})
 
     async def version(self, cluster: Cluster, options: Options) -> str:
-        told = await ask(cluster, options.nodes[0], "info server")
+        info = await ask(cluster, options.nodes[0], "info server")
         # Valkey also reports a `redis_version`, which is always that of the fork.
-        versions = dict(re.findall(r"^(redis|valkey)_version:(\S+)", told, re.MULTILINE))
+        versions = dict(re.findall(r"^(redis|valkey)_version:(\S+)", info, re.MULTILINE))
         return f"{versions['valkey']}-valkey" if "valkey" in versions else str(versions.get("redis", ""))
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
-        """Whether all sentinels know one master and its replicas, and all replicas follow it. A master that
-        was cut off learns only after ten seconds that it is none any more."""
-        said = await asyncio.gather(
-            *(ask(cluster, node, "role; redis-cli -p 26379 info sentinel") for node in options.nodes)
-        )
-        replicas = len(said) - 1
-        known = all("status=ok" in one and f"slaves={replicas}" in one for one in said)
-        return known and sum("\nconnected\n" in one for one in said) == replicas
+        """Return whether all sentinels see the same healthy master, and all other nodes replicate from it."""
+        masters = set()
+        for node in options.nodes:
+            info = await call(cluster, node, "INFO", "sentinel", port=SENTINEL_PORT)
+            found = re.search(r"status=ok,address=([\d.]+):\d+,slaves=(\d+),sentinels=(\d+)", info)
+            if found is None or min(int(found[2]) + 1, int(found[3])) < len(options.nodes):
+                return False
+            role = await call(cluster, node, "ROLE")
+            if role[0] != "master" and role[3] != "connected":
+                return False
+            masters |= {found[1], cluster.address(node) if role[0] == "master" else role[1]}
+        return len(masters) == 1
 
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
-        """The master that most sentinels name."""
-        what = "-p 26379 sentinel get-master-addr-by-name main"
-        said = await asyncio.gather(*(ask(cluster, node, what) for node in options.nodes))
-        named = [one.partition("\n")[0] for one in said]
+        """Return the master that a majority of the sentinels names."""
+
+        async def fetch_master(node: str) -> Any:
+            with suppress(Refused, Indeterminate):
+                command = ("SENTINEL", "get-master-addr-by-name", "main")
+                return (await call(cluster, node, *command, port=SENTINEL_PORT, timeout=LOOKUP_SECONDS))[0]
+            return None
+
+        named = await asyncio.gather(*map(fetch_master, options.nodes))
         return next((n for n in options.nodes if 2 * named.count(cluster.address(n)) > len(named)), None)
 
     def recovery_bound(self, options: Options) -> float:
-        return 20.0  # ten of them until a master that was cut off is made a replica
+        # After a pause or a clock jump a sentinel does nothing for 30 s (TILT). It then needs about 10 s to
+        # turn a deposed master into a replica.
+        return 50.0 if len(options.nodes) > 1 else 20.0
 
     def fault_seconds(self, options: Options) -> float:
         return 8.0  # the sentinels take 1 to 4 s to choose another master
@@ -132,144 +151,85 @@ class Redis(System):
         sentinels = [cluster.address(other) for other in nearest_first]
         return await cluster.client(RedisKV, sentinels, waits(options), at=node)
 
+    # --- Replicated
 
-class RedisKV:
-    """One client, of whoever was the master when it was made. Values travel as JSON."""
+    def replicas(self, options: Options) -> Sequence[str]:
+        return options.nodes
 
-    def __init__(self, sentinels: Sequence[str], replicas: int = 0) -> None:
-        once = Retry(NoBackoff(), 0)
-        known = Sentinel([(one, 26379) for one in sentinels], socket_timeout=ANSWER_SECONDS / 2, retry=once)
-        self._master = known.master_for("main", socket_timeout=ANSWER_SECONDS)
-        self._replicas = replicas
-        try:
-            self._master.ping()
-        except RedisError as error:
-            self.close()
-            raise Refused(f"no master: {error}") from error
+    async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+        from splitbrain.harness.history import Versioned
 
-    def read(self, key: str) -> Any:
-        return _decoded(self._do("GET", key))
+        return {
+            key: Versioned(one, 0) for key, one in (await redis_admin.read_keys(cluster, node, "*")).items()
+        }
 
-    def write(self, key: str, value: Any) -> None:
-        self._change("SET", key, json.dumps(value))
+    # --- Maintainable
 
-    def delete(self, key: str) -> None:
-        self._change("DEL", key)
+    operations: Sequence[str] = tuple(_OPERATIONS)
+    """BGSAVE, BGREWRITEAOF, and closing the node's replication connections.
 
-    def cas(self, key: str, old: Any, new: Any) -> bool:
-        if old is None:
-            return bool(self._change("SET", key, json.dumps(new), "NX"))
-        return bool(self._change("EVAL", CAS, 1, key, json.dumps(old), json.dumps(new)))
+    SENTINEL FAILOVER is not among them: it needs no agreement, so a partition can give two masters one epoch.
+    """
 
-    def scan(self, prefix: str) -> dict[str, Any]:
-        found = self._do("EVAL", SCAN, 1, prefix)
-        return {key.decode(): json.loads(value) for key, value in zip(found[::2], found[1::2], strict=True)}
-
-    def add(self, key: str, amount: int) -> None:
-        self._change("INCRBY", key, amount)
-
-    def count(self, key: str) -> int:
-        return int(self._do("GET", key) or 0)
-
-    def generate(self, name: str) -> int:
-        return int(self._change("INCR", name))
-
-    def enqueue(self, queue: str, element: Any) -> None:
-        self._change("RPUSH", queue, json.dumps(element))
-
-    def dequeue(self, queue: str) -> Any:
-        return _decoded(self._change("LPOP", queue))
-
-    def apply(self, key: str, function: str, argument: int | None) -> Any:
-        match function:
-            case "push" | "append":
-                return self._change("RPUSH", key, argument) - 1
-            case "pop":
-                return _decoded(self._change("RPOP", key))
-            case "read":
-                return _decoded(self._do("LINDEX", key, argument))
-            case "tail":
-                return self._do("LLEN", key)
-            case "insert":
-                return self._change("ZADD", key, argument, argument)
-            case "delete-min":
-                return _decoded(self._change("EVAL", "return redis.call('ZPOPMIN', KEYS[1])[1]", 1, key))
-            case "add":
-                return bool(self._change("SADD", key, argument))
-            case "remove":
-                return bool(self._change("SREM", key, argument))
-            case "contains":
-                return bool(self._do("SISMEMBER", key, argument))
-        raise ValueError(f"no such operation on a collection: {function}")
-
-    def close(self) -> None:
-        self._master.close()
-
-    def _change(self, *command: Any) -> Any:
-        return self._do(*command, replicas=self._replicas)
-
-    def _do(self, *command: Any, replicas: int = 0) -> Any:
-        """The answer. A write that too few replicas have in time has still been made: nobody knows whether it
-        stays."""
-        with self._master.pipeline(transaction=False) as once:  # WAIT means the writes of its own connection
-            once.execute_command(*command)
-            if replicas:
-                once.execute_command("WAIT", replicas, WAIT_MS)
-            try:
-                answer, *confirmed = once.execute(raise_on_error=False)
-            except RedisError as error:
-                if isinstance(error.__context__, ReadOnlyError):
-                    raise Disconnected(str(error)) from error
-                raise Indeterminate(str(error)) from error
-        if isinstance(answer, ResponseError):
-            raise Refused(str(answer))
-        if confirmed and (isinstance(confirmed[0], ResponseError) or confirmed[0] < replicas):
-            raise Indeterminate(f"of {replicas} replicas that were to have it: {confirmed[0]}")
-        return answer
+    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+        await redis_admin.call_all(cluster, node, _OPERATIONS[operation])
 
 
-def _exemptions(options: Options) -> tuple[Exemption, ...]:
-    """Return the faults after which one server may have lost writes."""
+def _list_exemptions(options: Options) -> tuple[Exemption, ...]:
+    """Return the faults after which a single server may have lost writes."""
     syncs = values(options, "appendfsync", "everysec")
-    if syncs == {"always"}:
-        return ()
     # With everysec the server also postpones the write itself while an fsync is in progress.
-    return (Exemption("power cut" if syncs <= {"always", "no"} else "crash", PERSISTENCE),)
+    if "everysec" in syncs or "no" in values(options, "appendonly", "yes"):
+        return (Exemption("crash", PERSISTENCE),)
+    if "no" in syncs or "yes" in values(options, "no-appendfsync-on-rewrite", "no"):
+        return (Exemption("power cut", PERSISTENCE),)
+    return ()
 
 
 def program(options: Options) -> Sequence[str]:
+    """Return the server's command."""
     return options.agent or ["redis-server"]
 
 
 def serve(options: Options) -> str:
-    """The shell's command for a server, with its settings. `wait` is the clients'."""
-    settings = [f"--{name} {value}" for name, value in (options.extra or {}).items() if name != "wait"]
-    return " ".join(["cd data && exec", shlex.join(program(options)), "../redis.conf", *settings])
+    """Return the shell command that starts a server with its settings."""
+    arguments = redis_admin.format_arguments(_select_server_settings(options))
+    return f"cd data && exec {shlex.join([*program(options), '../redis.conf', *arguments])}"
 
 
 async def ask(cluster: Cluster, node: str, what: str) -> str:
-    """What the node says to redis-cli, or "": a process that is paused never answers."""
-    asked = await cluster.run(node, ["timeout", "1", "sh", "-c", f"redis-cli {what}"])
-    return asked.stdout.decode()
-
-
-def _decoded(value: bytes | None) -> Any:
-    return None if value is None else json.loads(value)
+    """Run `redis-cli WHAT` on the node, and return its output; "" if there is none within a second."""
+    result = await cluster.run(node, ["timeout", "1", "sh", "-c", f"redis-cli {what}"])
+    return result.stdout.decode()
 
 
 def waits(options: Options) -> int:
+    """Return how many replicas must confirm each write."""
     return int((options.extra or {}).get("wait", "0"))
 
 
 def wrong_settings(options: Options, replicas: int) -> str | None:
-    """What is wrong with the settings, before or after an upgrade, of a master with so many replicas."""
-    for settings in (options.extra or {}, options.upgraded().extra or {}):
+    """Return an error message if a setting, before or after an upgrade, is invalid for so many replicas."""
+    for one in configurations(options):
+        settings = one.extra or {}
         if settings.get("appendfsync", SYNCS[0]).lower() not in SYNCS:
             return f"appendfsync is one of {', '.join(SYNCS)}, not {settings['appendfsync']!r}"
         for name in ("min-replicas-to-write", "wait"):
             if settings.get(name, "0") not in map(str, range(replicas + 1)):
                 return f"{name} is a number of replicas, {replicas} at most, not {settings[name]!r}"
-    return find_fixed(options, ["wait"])
+        for name, value in _select_server_settings(one).items():
+            if rejection := redis_admin.find_rejection(tuple(program(one)), name, value):
+                return rejection
+    upgraded = options.upgraded()
+    return find_fixed(options, (upgraded.extra or {}).keys() - _select_server_settings(upgraded))
+
+
+def _select_server_settings(options: Options) -> dict[str, str]:
+    """Return the settings without those of the clients and the sentinels."""
+    settings = (options.extra or {}).items()
+    return {
+        name: value for name, value in settings if name != "wait" and not name.startswith(_SENTINEL_PREFIX)
+    }
 
 
 _SENTINEL = "https://redis.io/docs/latest/operate/oss_and_stack/management/sentinel/"

@@ -1,8 +1,10 @@
-"""Redis Cluster: the keys are spread over masters, each of which has replicas that may take its place.
+"""The adapter for Redis Cluster: masters that share the hash slots, each with replicas that can replace it.
 
-Needs Debian's redis-server and redis-tools, and the library `redis`. All keys have one hash tag, and so one
-master: only its data can be read at one moment, and it is known who leads. A write is acknowledged before any
-replica has it, as in `redis`.
+It needs redis-server, redis-cli and the library `redis`. All keys of a workload have one hash tag, and so one
+master: a scan can read them at one moment, and that master is the leader that faults aim at.
+
+As with Sentinel, a failover may lose acknowledged writes. What Redis does promise is that replicas end with
+their master's data, and that all nodes agree on an owner for every slot (`redis_topology`).
 """
 
 from __future__ import annotations
@@ -12,25 +14,23 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import cache
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.systems import Options, Promise, await_nodes
+from splitbrain.harness.systems import Options, Promise, await_nodes, redis_admin
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.keys import Below
 from splitbrain.harness.systems.known import Known, lacking
-from splitbrain.harness.systems.redis import (
-    ANSWER_SECONDS,
-    Redis,
-    RedisKV,
-    ask,
-    program,
-    serve,
-    waits,
-    wrong_settings,
-)
+from splitbrain.harness.systems.redis import Redis, program, serve, waits, wrong_settings
+from splitbrain.harness.systems.redis_admin import LOOKUP_SECONDS, PORT, call
+from splitbrain.harness.systems.redis_client import ANSWER_SECONDS, RedisKV
+from splitbrain.harness.systems.redis_search import CLUSTER_SEARCH_SPACE
+from splitbrain.harness.systems.redis_topology import Migrations, View, fetch_view, fetch_views, find_node
 from splitbrain.harness.worlds import Cluster
 
-with suppress(ImportError):  # `missing` tells
+if TYPE_CHECKING:
+    from splitbrain.harness.history import Versioned
+
+with suppress(ImportError):  # `missing` reports it
     import redis
     from redis.backoff import NoBackoff
     from redis.cluster import ClusterNode
@@ -45,15 +45,34 @@ appendonly yes
 repl-diskless-sync-delay 0
 cluster-enabled yes
 cluster-node-timeout 1000
+cluster-require-full-coverage no
+cluster-replica-validity-factor 0
 """
+"""The last two lines keep the cluster available without an operator: after an interrupted migration has left
+a slot without an owner, and after a replica was disconnected from its master for long."""
 TAG, SLOT = "{1}", 9842
-"""What all keys begin with, and where the cluster has them."""
+"""The prefix of the workload's keys, and its hash slot."""
+
+_POLL_SECONDS = 0.1
+_FAILOVER_SECONDS = 3.0
+"""How long to wait for a manual failover."""
+_REMOVAL_SECONDS = 15.0
+"""How long to wait for the automatic failover of a master that is being replaced."""
 
 
 class RedisCluster(Redis):
-    """Three masters, and as many replicas of each as there are nodes for."""
+    """A cluster of three masters. The other nodes are their replicas, in equal numbers."""
 
     name = "redis-cluster"
+    search_space = CLUSTER_SEARCH_SPACE
+    settings = ("min-replicas-to-write", "wait", *(one.name for one in search_space.settings))
+
+    def __init__(self) -> None:
+        self._migrations = Migrations()
+        self._removed: set[str] = set()
+        """The ids of the nodes that were replaced."""
+        self._joining: dict[str, int] = {}
+        """The shard, by its first slot, of each replacement that is not yet a replica."""
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         promised = super().promises(options)
@@ -62,6 +81,8 @@ class RedisCluster(Redis):
     def missing(self, options: Options) -> str | None:
         if len(options.nodes) % MASTERS or len(options.nodes) < 2 * MASTERS:
             return f"redis-cluster has {MASTERS} masters, each with as many replicas: --nodes=6, or 9"
+        if foreign := [name for name in options.extra or {} if name.startswith("sentinel.")]:
+            return f"redis-cluster has no sentinels: leave out --setting={foreign[0]}"
         programs = {program(options)[0]: "redis-server", "redis-cli": "redis-tools"}
         return lacking(programs, {"redis": "redis"}) or wrong_settings(
             options, len(options.nodes) // MASTERS - 1
@@ -72,30 +93,50 @@ class RedisCluster(Redis):
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
         await cluster.start(node, ["sh", "-c", serve(options)], {})
+        if node in self._joining:
+            with suppress(TimeoutError):  # a fault is in the way; `settled` and `is_whole` try again
+                async with asyncio.timeout(2):
+                    while node in self._joining:
+                        await asyncio.sleep(_POLL_SECONDS)
+                        await self._continue_replacements(cluster, await fetch_views(cluster, options.nodes))
 
     async def form(self, cluster: Cluster, options: Options) -> None:
-        async def not_ready(node: str) -> str:
-            return "" if await ask(cluster, node, "ping") == "PONG\n" else "it does not answer"
+        async def why_not_ready(node: str) -> str:
+            return "" if await call(cluster, node, "PING") == "PONG" else "it does not answer"
 
-        await await_nodes(cluster, 30.0, not_ready)
+        await await_nodes(cluster, 30.0, why_not_ready)
         addresses = [f"{cluster.address(node)}:6379" for node in options.nodes]
         replicas = str(len(addresses) // MASTERS - 1)
         create = ["redis-cli", "--cluster", "create", *addresses, "--cluster-replicas", replicas]
         (await cluster.run(options.nodes[0], [*create, "--cluster-yes"])).check()
+        members = (await fetch_view(cluster, options.nodes[0])).members
+        self._migrations = Migrations(sorted(one.slots[0].start for one in members if one.slots), [SLOT])
+        self._removed, self._joining = set(), {}
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
-        """Whether each node is well for all others, and each replica follows its master."""
-        what = "role; redis-cli cluster info | grep state; redis-cli cluster nodes"
-        said = await asyncio.gather(*(ask(cluster, node, what) for node in options.nodes))
-        well = all("cluster_state:ok" in one and "fail" not in one for one in said)
-        replicas = sum(one.startswith("slave\n") and "\nconnected\n" in one for one in said)
-        return well and replicas == len(said) - MASTERS
+        """Return whether every node sees all nodes as healthy, and every replica follows its master.
+
+        It first continues the replacements that a fault has interrupted, as an operator would.
+        """
+        views = await fetch_views(cluster, options.nodes)
+        await self._continue_replacements(cluster, views)
+        if len(views) < len(options.nodes) or self._joining:
+            return False
+        self._migrations.confirm(list(views.values()))
+        for node, view in views.items():
+            if len(view.members) != len(views) or not all(member.is_healthy for member in view.members):
+                return False
+            info, role = await redis_admin.call_all(cluster, node, [("CLUSTER", "INFO"), ("ROLE",)])
+            if "cluster_state:ok" not in info or (role[0] != "master" and role[3] != "connected"):
+                return False
+        return True
 
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
-        """The master of the keys, for most nodes."""
-        said = await asyncio.gather(*(ask(cluster, node, "cluster nodes") for node in options.nodes))
-        named = [_master_of(SLOT, one) for one in said]
-        return next((n for n in options.nodes if 2 * named.count(cluster.address(n)) > len(named)), None)
+        """Return the node that a majority sees as the healthy master of the workload's keys."""
+        views = await fetch_views(cluster, options.nodes, LOOKUP_SECONDS)
+        owners = [view.find_owner(SLOT) for view in views.values()]
+        named = [find_node(cluster, owner) for owner in owners if owner and owner.is_healthy]
+        return next((node for node in options.nodes if 2 * named.count(node) > len(options.nodes)), None)
 
     def recovery_bound(self, options: Options) -> float:
         return 15.0
@@ -108,69 +149,165 @@ class RedisCluster(Redis):
         addresses = tuple(cluster.address(other) for other in nearest_first)
         return Below(TAG, await cluster.client(ClusterKV, addresses, waits(options), at=node))
 
+    # --- Replicated
+
+    async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+        """Return the node's slot owners and the workload's keys.
+
+        A node of another shard has none of these keys, and contributes those of the master that it names.
+        """
+        from splitbrain.harness.history import Versioned
+
+        view = await fetch_view(cluster, node)
+        entries = self._migrations.describe(view, {cluster.address(one): one for one in options.nodes}, node)
+        if owner := view.find_owner(SLOT):
+            is_in_shard = owner.id in (view.myself.id, view.myself.master)
+            holder = node if is_in_shard else find_node(cluster, owner)
+            if holder is None:
+                raise Refused(f"{node} does not know the address of the keys' master")
+            entries |= await redis_admin.read_keys(cluster, holder, f"{TAG}*", in_cluster=True)
+        return {key: Versioned(value, 0) for key, value in entries.items()}
+
+    # --- Maintainable
+
+    operations = (*Redis.operations, "failover", "migration")
+    """A failover promotes a replica of the node's shard. A migration moves a few slots between shards."""
+
+    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+        match operation:
+            case "failover":
+                view = await fetch_view(cluster, node)
+                replicas = [one for one in view.members if one.master == view.myself.id and one.is_healthy]
+                replica = find_node(cluster, replicas[0]) if replicas else None
+                await call(cluster, replica or node, "CLUSTER", "FAILOVER")
+            case "migration":
+                await self._migrations.reshard(cluster, options.nodes, node)
+            case _:
+                await super().operate(cluster, options, node, operation)
+
+    # --- Reconfigurable
+
+    async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
+        """Wait until the node owns no slot, and wipe it. Its replacement joins as a replica."""
+        others = [one for one in options.nodes if one != node]
+        async with asyncio.timeout(_REMOVAL_SECONDS), self._migrations.lock:
+            while node not in self._joining:
+                responses = (await fetch_views(cluster, others)).values()
+                views = [view for view in responses if not self._leads_shard(cluster, view, node)]
+                records = [one for view in views for one in view.members if find_node(cluster, one) == node]
+                if records and 2 * len(views) > len(others):
+                    self._removed.add(records[0].id)
+                    self._joining[node] = self._find_smallest_shard(views[0], records[0].id)
+                else:
+                    await asyncio.sleep(_POLL_SECONDS)
+            self._migrations.abandon_unconfirmed()
+        await cluster.wipe(node)
+        await self.install(cluster, options, node)
+
+    async def is_whole(self, cluster: Cluster, options: Options) -> bool:
+        """Return whether the cluster has settled, and every master has a replica that can replace it."""
+        if not self._migrations.shards or not await self.settled(cluster, options):
+            return False
+        members = [(await fetch_view(cluster, node)).myself for node in options.nodes]
+        return {one.id for one in members if one.slots} <= {one.master for one in members}
+
+    async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
+        """Make the node the master of its own shard, and return whether it is."""
+        if (await call(cluster, node, "ROLE"))[0] != "master":
+            await call(cluster, node, "CLUSTER", "FAILOVER")
+        for _ in range(int(_FAILOVER_SECONDS / _POLL_SECONDS)):
+            if (await call(cluster, node, "ROLE"))[0] == "master":
+                return True
+            await asyncio.sleep(_POLL_SECONDS)
+        return False
+
+    def _leads_shard(self, cluster: Cluster, view: View, node: str) -> bool:
+        return any(find_node(cluster, view.find_owner(shard)) == node for shard in self._migrations.shards)
+
+    def _find_smallest_shard(self, view: View, leaving: str) -> int:
+        """Return the shard that has the fewest replicas without the member `leaving`."""
+        masters = [one.master for one in view.members if one.id != leaving]
+
+        def count_replicas(shard: int) -> int:
+            owner = view.find_owner(shard)
+            return masters.count(owner.id) if owner else 0
+
+        return min(self._migrations.shards, key=count_replicas)
+
+    async def _continue_replacements(self, cluster: Cluster, views: Mapping[str, View]) -> None:
+        """Take the next step of `redis-cli --cluster del-node` and `add-node` on each node that needs one."""
+        for node, view in views.items():
+            for member in view.members:
+                if member.id in self._removed:
+                    with suppress(Refused, Indeterminate):  # a replica refuses until it has a new master
+                        await call(cluster, node, "CLUSTER", "FORGET", member.id)
+            if (shard := self._joining.get(node)) is None:
+                continue
+            with suppress(Refused, Indeterminate):
+                known = {find_node(cluster, member) for member in view.members}
+                for other in views.keys() - known - {node}:
+                    await call(cluster, node, "CLUSTER", "MEET", cluster.address(other), PORT)
+                master = view.find_owner(shard)
+                is_known = all(
+                    any(one.id == view.myself.id for one in other.members) for other in views.values()
+                )
+                if master is not None and master.id not in self._removed and is_known:
+                    await call(cluster, node, "CLUSTER", "REPLICATE", master.id)
+                    self._joining.pop(node, None)
+
 
 @cache
-def _program(addresses: tuple[str, ...]) -> redis.RedisCluster:
-    """The one that all clients of a node share, as the threads of a program do: it takes long to make."""
+def _connect_shared(addresses: tuple[str, ...]) -> redis.RedisCluster:
+    """Return the library's client that all clients of a node share, because creating one is slow."""
     nodes = [ClusterNode(one, 6379) for one in addresses]
     return redis.RedisCluster(startup_nodes=nodes, retry=Retry(NoBackoff(), 0), socket_timeout=ANSWER_SECONDS)
 
 
 class ClusterKV(RedisKV):
-    """One client, which the nodes redirect to the master of the keys."""
+    """A client that the nodes redirect to the master of the keys."""
 
     def __init__(self, addresses: tuple[str, ...], replicas: int = 0) -> None:
         self._replicas = replicas
         try:
-            self._cluster = _program(addresses)
+            self._cluster = _connect_shared(addresses)
         except (RedisError, RedisClusterException) as error:
             raise Refused(f"no cluster: {error}") from error
 
     def close(self) -> None:
-        """Others go on."""
+        """Leave the shared connections open for the other clients."""
 
-    def _do(self, *command: Any, replicas: int = 0) -> Any:
+    def _execute(self, *command: Any, replicas: int = 0) -> Any:
         try:
             if replicas:
-                return self._replicated(command, replicas)
+                return self._execute_and_wait(command, replicas)
             return self._cluster.execute_command(*command)
         except (ResponseError, SlotNotCoveredError) as error:
             # After a lost connection the library may reload the slots, and raise the error of that instead.
-            outcome = Indeterminate if _follows_lost_connection(error) else Refused
+            outcome = Indeterminate if _is_after_lost_connection(error) else Refused
             raise outcome(str(error)) from error
         except (RedisError, RedisClusterException) as error:
             raise Indeterminate(str(error)) from error
 
-    def _replicated(self, command: tuple[Any, ...], replicas: int) -> Any:
-        """WAIT must follow the write on its connection, so both bypass the library's routing."""
+    def _execute_and_wait(self, command: tuple[Any, ...], replicas: int) -> Any:
+        """Send the write and WAIT over one connection to the master, bypassing the library's routing."""
         master = self._cluster.nodes_manager.get_node_from_slot(SLOT)
         self._master = self._cluster.get_redis_connection(master)
         try:
-            return super()._do(*command, replicas=replicas)
+            return super()._execute(*command, replicas=replicas)
         except (Refused, Indeterminate):
             with suppress(RedisError, RedisClusterException):  # it must not replace the write's outcome
                 self._cluster.nodes_manager.initialize()  # the slot may have a new master
             raise
 
 
-def _follows_lost_connection(error: BaseException) -> bool:
-    """Whether the error was raised while a lost connection or a timeout was handled."""
+def _is_after_lost_connection(error: BaseException) -> bool:
+    """Return whether the error was raised while a lost connection or a timeout was being handled."""
     earlier = error.__context__
     if earlier is None:
         return False
-    return isinstance(earlier, (redis.ConnectionError, redis.TimeoutError)) or _follows_lost_connection(
+    return isinstance(earlier, (redis.ConnectionError, redis.TimeoutError)) or _is_after_lost_connection(
         earlier
     )
-
-
-def _master_of(slot: int, nodes: str) -> str | None:
-    """The address of the slot's master, as `CLUSTER NODES` tells it, unless that counts as failed."""
-    for line in nodes.splitlines():
-        _, address, flags, _, _, _, _, _, *ranges = line.split()
-        bounds = [one.split("-") for one in ranges if one[0] != "["]  # those are about to move
-        if "fail" not in flags and any(int(one[0]) <= slot <= int(one[-1]) for one in bounds):
-            return address.partition(":")[0]
-    return None
 
 
 _WRITE_SAFETY = "https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/#write-safety"

@@ -20,9 +20,9 @@ from splitbrain.checkers.linearizability.linearizable import Linearizable
 from splitbrain.harness import registry
 from splitbrain.harness.generator import Operation
 from splitbrain.harness.history import History, Op
-from splitbrain.harness.systems import Options
+from splitbrain.harness.systems import Options, redis_admin, unknown_setting
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
-from splitbrain.harness.systems.redis import Redis, RedisKV
+from splitbrain.harness.systems.redis import Redis, RedisKV, serve
 from splitbrain.workloads.data_types import CollectionClient, Log, MutableSet, PriorityQueue, Stack
 
 redis = pytest.importorskip("redis")
@@ -139,7 +139,7 @@ def test_collections_are_linearizable_unless_data_is_lost(workload: Any, flushed
 
     for number, operation in enumerate(islice(workload.generator(None), 60)):
         if flushed and number == 30:
-            kv._do("FLUSHALL")
+            kv._execute("FLUSHALL")
         record("invoke", operation, operation.value)
         record("ok", operation, asyncio.run(client.invoke(operation)))
     kv.close()
@@ -155,3 +155,52 @@ def test_only_one_server_that_always_syncs_promises_to_lose_nothing(
 ) -> None:
     options = Options(nodes=("n1", "n2", "n3")[:nodes], servers=nodes, extra={"appendfsync": sync})
     assert Redis().promises(options)["set"].is_unconditional is strict
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "rejection"),
+    [
+        ("save", "60 1", None),
+        ("hz", "50", None),
+        ("hz", "often", "rejects the setting hz=often: argument couldn't be parsed"),
+        ("sentinel.parallel-syncs", "2", None),
+    ],
+)
+def test_the_server_validates_any_setting(name: str, value: str, rejection: str | None) -> None:
+    assert unknown_setting(Redis(), f"{name}={value}") is None
+    found = Redis().missing(Options(NODES, servers=3, extra={name: value}))
+    assert found is None if rejection is None else rejection in found
+
+
+def test_the_server_accepts_its_search_space() -> None:
+    for setting in Redis.search_space.settings:
+        if not setting.optional:
+            assert Redis().missing(Options(NODES, servers=3, extra={setting.name: setting.values[0]})) is None
+
+
+def test_a_setting_reaches_the_server_as_text() -> None:
+    options = Options(NODES, servers=3, extra={"a": "$(b) c", "wait": "1", "sentinel.d": "1"})
+    assert serve(options).endswith("../redis.conf --a '$(b)' c")
+
+
+@pytest.mark.parametrize(
+    "weakening", ["appendonly=no", "no-appendfsync-on-rewrite=yes", "maxmemory-policy=x"]
+)
+def test_a_setting_that_weakens_durability_weakens_the_promise(weakening: str) -> None:
+    options = Options(("n1",), servers=1, extra=dict([("appendfsync", "always"), weakening.split("=")]))
+    assert not Redis().promises(options)["set"].is_unconditional
+
+
+def test_a_copy_has_the_values_of_every_type(port: int) -> None:
+    async def connect(factory: Any, node: str, _: int) -> Any:
+        return await asyncio.get_running_loop().create_connection(factory, "127.0.0.1", port)
+
+    async def read() -> Any:
+        cluster = SimpleNamespace(connect=connect)
+        writes = [("SET", "a", "é"), ("RPUSH", "b", 2, 1), ("SADD", "c", "y", "x"), ("ZADD", "d", 1, "z")]
+        await redis_admin.call_all(cluster, "n1", writes, timeout=30)
+        with pytest.raises(Refused, match="WRONGTYPE"):
+            await redis_admin.call(cluster, "n1", "GET", "b", timeout=30)
+        return {key: one.value for key, one in (await Redis().copy(cluster, None, "n1")).items()}
+
+    assert asyncio.run(read()) == {"a": "é", "b": ["2", "1"], "c": ["x", "y"], "d": ["z", "1"]}

@@ -1,27 +1,20 @@
-"""Redis Cluster's adapter: the master of a slot, and the number of nodes."""
+"""Redis Cluster's adapter: the number of nodes, outcomes, and changes of a real cluster."""
 
 from __future__ import annotations
 
+import shutil
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 
 from splitbrain.harness import registry
+from splitbrain.harness.store import read_results
 from splitbrain.harness.systems import Options, redis_cluster
 from splitbrain.harness.systems.clients import Indeterminate, Refused
-from splitbrain.harness.systems.redis_cluster import _master_of
+from tests.support import sessions
 
-NODES = """\
-07c3 10.0.0.1:6379@16379 master,fail - 1426238317239 1426238316232 3 connected 5461-10922
-67ed 10.0.0.2:6379@16379 master - 0 1426238316232 2 connected 0-5459 5460 [5461->-07c3]
-292f 10.0.0.3:6379@16379 myself,slave 07c3 0 0 3 connected
-"""
-
-
-def test_the_master_of_a_slot_is_known_unless_it_failed() -> None:
-    assert _master_of(5460, NODES) == "10.0.0.2"
-    assert _master_of(5461, NODES) is None
-    assert _master_of(5461, NODES.replace("master,fail", "master")) == "10.0.0.1"
+SUITE = Path(__file__).parents[3] / "harness" / "test_promises.py"
 
 
 def test_each_master_needs_a_replica() -> None:
@@ -37,6 +30,28 @@ def test_an_error_of_reloading_the_slots_does_not_refuse_a_write_that_was_sent(
     errors = pytest.importorskip("redis.exceptions")
     down = errors.ClusterDownError("the cluster is down")
     down.__context__ = errors.TimeoutError() if was_sent else None
-    monkeypatch.setattr(redis_cluster, "_program", lambda _: Mock(execute_command=Mock(side_effect=down)))
+    monkeypatch.setattr(
+        redis_cluster, "_connect_shared", lambda _: Mock(execute_command=Mock(side_effect=down))
+    )
     with pytest.raises(outcome):
         redis_cluster.ClusterKV(()).write("x", 1)
+
+
+def test_a_cluster_has_no_sentinels() -> None:
+    options = Options(tuple("abcdef"), servers=6, extra={"sentinel.parallel-syncs": "2"})
+    assert "no sentinels" in str(registry.system("redis-cluster").missing(options))
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("nemesis", ["maintenance:migration", "membership"])
+def test_nodes_agree_on_slots_and_keys_after_changes(nemesis: str, tmp_path: Path) -> None:
+    pytest.importorskip("redis")
+    if shutil.which("redis-server") is None:
+        pytest.skip("redis-server is not installed")
+    options = ("--system=redis-cluster", "--workload=ids", "--nodes=6", "--rate=20", "--time-limit=12")
+    ran = sessions.run(str(SUITE), *options, f"--nemesis={nemesis}", "--interval=3", cwd=tmp_path)
+    results = read_results((tmp_path / "store" / "latest").resolve())
+    assert results.outcome in ("valid", "allowed"), ran.stdout
+    (replicas,) = (one for one in results.verdicts if one.checker == "replicas")
+    assert replicas.valid == "valid"
+    assert replicas.details["keys"] > (2 if "migration" in nemesis else 1)

@@ -1,0 +1,132 @@
+"""An operator's access to Redis servers: commands over RESP2, and the validation of settings.
+
+The harness polls every node several times a second, so it speaks the protocol itself and starts no redis-cli.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import shlex
+import subprocess
+import tempfile
+from collections.abc import Mapping, Sequence
+from functools import cache
+from typing import Any
+
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.streams import open_stream
+from splitbrain.harness.worlds import Cluster
+
+PORT = 6379
+SENTINEL_PORT = 26379
+TIMEOUT_SECONDS = 1.0
+LOOKUP_SECONDS = 0.2
+"""The timeout for asking a node which is the master. A paused node would otherwise delay every fault."""
+
+_READS: Mapping[str, Sequence[Any]] = {
+    "string": ("GET",),
+    "list": ("LRANGE", 0, -1),
+    "set": ("SMEMBERS",),
+    "zset": ("ZRANGE", 0, -1, "WITHSCORES"),
+}
+"""For each type that workloads use, the command that reads a whole value, without its key."""
+
+
+async def call(
+    cluster: Cluster, node: str, *command: Any, port: int = PORT, timeout: float = TIMEOUT_SECONDS
+) -> Any:
+    """Send one command, and return its reply. Raises what `call_all` raises."""
+    return (await call_all(cluster, node, [command], port=port, timeout=timeout))[0]
+
+
+async def call_all(
+    cluster: Cluster,
+    node: str,
+    commands: Sequence[Sequence[Any]],
+    *,
+    port: int = PORT,
+    timeout: float = TIMEOUT_SECONDS,
+) -> list[Any]:
+    """Send the commands over one connection, and return their replies.
+
+    Raises Refused if the node is down or replies with an error, and Indeterminate if no reply arrives.
+    """
+    try:
+        async with asyncio.timeout(timeout):
+            reader, writer = await open_stream(cluster, node, port)
+            try:
+                writer.write(b"".join(map(_encode, commands)))
+                return [await _read_reply(reader) for _ in commands]
+            finally:
+                writer.close()
+    except (OSError, EOFError) as error:  # TimeoutError is an OSError
+        raise Indeterminate(f"{node}: no reply to {commands[-1][0]}") from error
+
+
+async def read_keys(cluster: Cluster, node: str, pattern: str, *, in_cluster: bool = False) -> dict[str, Any]:
+    """Return the node's own value of each key that matches the pattern, also if the node is a replica."""
+    # Without READONLY, a replica in a cluster redirects every read to its master.
+    prelude = [("READONLY",)] * in_cluster
+
+    async def read(commands: Sequence[Sequence[Any]]) -> list[Any]:
+        return (await call_all(cluster, node, [("PING",), *prelude, *commands], timeout=5))[1 + in_cluster :]
+
+    (keys,) = await read([("KEYS", pattern)])
+    types = dict(zip(keys, await read([("TYPE", key) for key in keys]), strict=True))
+    readable = [key for key in keys if types[key] in _READS]
+    values = await read([(_READS[types[key]][0], key, *_READS[types[key]][1:]) for key in readable])
+    return {
+        key: sorted(value) if types[key] == "set" else value
+        for key, value in zip(readable, values, strict=True)
+    }
+
+
+def format_arguments(settings: Mapping[str, str]) -> list[str]:
+    """Return the server's arguments for the settings. A value may have several words, as in "save=60 1"."""
+    return [word for name, value in settings.items() for word in (f"--{name}", *(value.split() or [""]))]
+
+
+@cache
+def find_rejection(program: tuple[str, ...], name: str, value: str) -> str | None:
+    """Return the server's reason for rejecting a setting; None if it has none, or defers it to its start."""
+    # The server reads its arguments in order, so the invalid port at the end keeps it from starting.
+    command = [*program, *format_arguments({name: value}), "--port", "none"]
+    with tempfile.TemporaryDirectory() as directory:
+        try:
+            result = subprocess.run(
+                command,
+                capture_output=True,
+                text=True,
+                errors="replace",
+                cwd=directory,
+                timeout=30,
+                check=False,
+            )
+        except (OSError, subprocess.TimeoutExpired):
+            return None
+    found = re.search(r">>> '(.*)'\n(.*)", result.stderr + result.stdout)
+    if found is None or re.fullmatch(r'port "?none"?', found[1]):
+        return None
+    return f"{shlex.join(program)} rejects the setting {name}={value}: {found[2]}"
+
+
+def _encode(command: Sequence[Any]) -> bytes:
+    words = [str(word).encode(errors="surrogateescape") for word in command]
+    return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words)
+
+
+async def _read_reply(reader: asyncio.StreamReader) -> Any:
+    line = (await reader.readuntil(b"\r\n"))[:-2].decode(errors="replace")
+    kind, rest = line[:1], line[1:]
+    if kind == "-":
+        raise Refused(rest)
+    if kind == "+":
+        return rest
+    if kind == ":":
+        return int(rest)
+    if int(rest) < 0:
+        return None
+    if kind == "$":
+        return (await reader.readexactly(int(rest) + 2))[:-2].decode(errors="surrogateescape")
+    return [await _read_reply(reader) for _ in range(int(rest))]

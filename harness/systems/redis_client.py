@@ -1,0 +1,136 @@
+"""A workload's client of a Redis master, which it finds through the sentinels."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import Any
+
+from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
+
+with suppress(ImportError):  # the adapter's `missing` reports it
+    from redis.backoff import NoBackoff
+    from redis.exceptions import ReadOnlyError, RedisError, ResponseError
+    from redis.retry import Retry
+    from redis.sentinel import Sentinel
+
+WAIT_MS = 500
+"""How long a client waits for replicas to confirm a write."""
+ANSWER_SECONDS = 1.0
+"""The timeout of a command."""
+
+CAS = (
+    "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 end redis.call('SET', KEYS[1], ARGV[2]) return 1"
+)
+SCAN = """local found = {}
+for _, key in ipairs(redis.call('KEYS', KEYS[1] .. '*')) do
+    found[#found + 1] = key
+    found[#found + 1] = redis.call('GET', key)
+end
+return found"""
+
+
+class RedisKV:
+    """A client of the node that was the master when it connected. It stores values as JSON.
+
+    Each write waits until `replicas` replicas have confirmed it.
+    """
+
+    def __init__(self, sentinels: Sequence[str], replicas: int = 0) -> None:
+        no_retry = Retry(NoBackoff(), 0)
+        discovery = Sentinel(
+            [(one, 26379) for one in sentinels], socket_timeout=ANSWER_SECONDS / 2, retry=no_retry
+        )
+        self._master = discovery.master_for("main", socket_timeout=ANSWER_SECONDS)
+        self._replicas = replicas
+        try:
+            self._master.ping()
+        except RedisError as error:
+            self.close()
+            raise Refused(f"no master: {error}") from error
+
+    def read(self, key: str) -> Any:
+        return _decode(self._execute("GET", key))
+
+    def write(self, key: str, value: Any) -> None:
+        self._execute_write("SET", key, json.dumps(value))
+
+    def delete(self, key: str) -> None:
+        self._execute_write("DEL", key)
+
+    def cas(self, key: str, old: Any, new: Any) -> bool:
+        if old is None:
+            return bool(self._execute_write("SET", key, json.dumps(new), "NX"))
+        return bool(self._execute_write("EVAL", CAS, 1, key, json.dumps(old), json.dumps(new)))
+
+    def scan(self, prefix: str) -> dict[str, Any]:
+        found = self._execute("EVAL", SCAN, 1, prefix)
+        return {key.decode(): json.loads(value) for key, value in zip(found[::2], found[1::2], strict=True)}
+
+    def add(self, key: str, amount: int) -> None:
+        self._execute_write("INCRBY", key, amount)
+
+    def count(self, key: str) -> int:
+        return int(self._execute("GET", key) or 0)
+
+    def generate(self, name: str) -> int:
+        return int(self._execute_write("INCR", name))
+
+    def enqueue(self, queue: str, element: Any) -> None:
+        self._execute_write("RPUSH", queue, json.dumps(element))
+
+    def dequeue(self, queue: str) -> Any:
+        return _decode(self._execute_write("LPOP", queue))
+
+    def apply(self, key: str, function: str, argument: int | None) -> Any:
+        match function:
+            case "push" | "append":
+                return self._execute_write("RPUSH", key, argument) - 1
+            case "pop":
+                return _decode(self._execute_write("RPOP", key))
+            case "read":
+                return _decode(self._execute("LINDEX", key, argument))
+            case "tail":
+                return self._execute("LLEN", key)
+            case "insert":
+                return self._execute_write("ZADD", key, argument, argument)
+            case "delete-min":
+                return _decode(
+                    self._execute_write("EVAL", "return redis.call('ZPOPMIN', KEYS[1])[1]", 1, key)
+                )
+            case "add":
+                return bool(self._execute_write("SADD", key, argument))
+            case "remove":
+                return bool(self._execute_write("SREM", key, argument))
+            case "contains":
+                return bool(self._execute("SISMEMBER", key, argument))
+        raise ValueError(f"no such operation on a collection: {function}")
+
+    def close(self) -> None:
+        self._master.close()
+
+    def _execute_write(self, *command: Any) -> Any:
+        return self._execute(*command, replicas=self._replicas)
+
+    def _execute(self, *command: Any, replicas: int = 0) -> Any:
+        """Return the command's reply. A write that too few replicas confirm is indeterminate."""
+        with self._master.pipeline(transaction=False) as pipeline:  # WAIT covers only its own connection
+            pipeline.execute_command(*command)
+            if replicas:
+                pipeline.execute_command("WAIT", replicas, WAIT_MS)
+            try:
+                reply, *confirmed = pipeline.execute(raise_on_error=False)
+            except RedisError as error:
+                if isinstance(error.__context__, ReadOnlyError):
+                    raise Disconnected(str(error)) from error
+                raise Indeterminate(str(error)) from error
+        if isinstance(reply, ResponseError):
+            raise Refused(str(reply))
+        if confirmed and (isinstance(confirmed[0], ResponseError) or confirmed[0] < replicas):
+            raise Indeterminate(f"of {replicas} replicas, {confirmed[0]} confirmed the write")
+        return reply
+
+
+def _decode(value: bytes | None) -> Any:
+    return None if value is None else json.loads(value)

@@ -1,0 +1,224 @@
+"""The nodes and slots of a Redis Cluster as each node sees them, and the operator's changes to them.
+
+Rules
+-----
+1. Each slot migrates at most once, and the slot of the workload's keys never does. Redis leaves the repair of
+   an interrupted migration to the operator, so nothing is checked about such a slot.
+2. A migration is complete when source and target have closed it, and the target's configuration epoch is
+   higher than the source's. All nodes must then come to agree on an owner for the slot (Redis Cluster
+   specification, "Hash slots configuration propagation").
+3. A migration is confirmed when every node has seen it, and it must then stay. Before that, the failover of
+   a replica that missed it may undo it.
+4. A shard is identified by its first slot, which never migrates, because its master changes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import binascii
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import count, groupby
+from random import Random
+
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.redis_admin import LOOKUP_SECONDS, PORT, TIMEOUT_SECONDS, call, call_all
+from splitbrain.harness.worlds import Cluster
+
+SLOTS = 16384
+
+_MIGRATIONS_PER_RESHARDING = 4
+_KEYS_PER_MIGRATION = 3
+_MIGRATE_TIMEOUT_MS = 300
+
+
+@dataclass(frozen=True, slots=True)
+class Member:
+    """One line of `CLUSTER NODES`."""
+
+    id: str
+    address: str
+    flags: frozenset[str]
+    master: str
+    """The id of the member's master; "-" if it is a master itself."""
+    epoch: int
+    slots: Sequence[range]
+
+    @property
+    def is_healthy(self) -> bool:
+        return self.flags.isdisjoint({"fail", "fail?", "handshake", "noaddr"})
+
+
+class View:
+    """One node's view of the cluster, parsed from its reply to `CLUSTER NODES`."""
+
+    def __init__(self, text: str) -> None:
+        self.members = [_parse_member(line) for line in text.splitlines()]
+        self.myself = next(member for member in self.members if "myself" in member.flags)
+
+    def find_owner(self, slot: int) -> Member | None:
+        return next((one for one in self.members if any(slot in slots for slots in one.slots)), None)
+
+    def list_owners(self) -> list[Member | None]:
+        """Return the owner of each slot."""
+        owners: list[Member | None] = [None] * SLOTS
+        for member in self.members:
+            for slots in member.slots:
+                owners[slots.start : slots.stop] = [member] * len(slots)
+        return owners
+
+
+async def fetch_view(cluster: Cluster, node: str, timeout: float = TIMEOUT_SECONDS) -> View:
+    """Return the node's view. Raises Refused or Indeterminate."""
+    return View(await call(cluster, node, "CLUSTER", "NODES", timeout=timeout))
+
+
+async def fetch_views(
+    cluster: Cluster, nodes: Sequence[str], timeout: float = TIMEOUT_SECONDS
+) -> dict[str, View]:
+    """Return the views of the nodes that respond."""
+
+    async def fetch(node: str) -> View | None:
+        with suppress(Refused, Indeterminate):
+            return await fetch_view(cluster, node, timeout)
+        return None
+
+    views = await asyncio.gather(*map(fetch, nodes))
+    return {node: view for node, view in zip(nodes, views, strict=True) if view is not None}
+
+
+def find_node(cluster: Cluster, member: Member | None) -> str | None:
+    """Return the name of the node at the member's address."""
+    return next((node for node in cluster.nodes if member and cluster.address(node) == member.address), None)
+
+
+class Migrations:
+    """Migrates slots between the shards of one cluster, and knows which owners the nodes must end with."""
+
+    def __init__(self, shards: Sequence[int] = (), reserved: Sequence[int] = ()) -> None:
+        self.shards = shards
+        """The first slot of each shard."""
+        self.lock = asyncio.Lock()
+        """Held during a migration. Redis's epochs do not protect simultaneous ones from each other."""
+        self._unused = _generate_tags({*shards, *reserved})
+        self._random = Random(0)
+        self._unchecked: set[int] = set()
+        self._complete: dict[int, int] = {}
+        """The target shard of each slot whose migration is complete."""
+        self._confirmed: set[int] = set()
+
+    async def reshard(self, cluster: Cluster, nodes: Sequence[str], entry: str) -> None:
+        """Migrate a few slots among the masters that the node `entry` knows. Raises Refused if none moves."""
+        if not self.shards:
+            raise Refused("the run did not create this cluster, so it leaves the slots alone")
+        failures = []
+        for _ in range(_MIGRATIONS_PER_RESHARDING):
+            try:
+                await self._migrate(cluster, entry)
+            except (Refused, Indeterminate) as error:
+                failures.append(str(error))
+        if len(failures) == _MIGRATIONS_PER_RESHARDING:
+            raise Refused(failures[-1])
+        views = await fetch_views(cluster, nodes, LOOKUP_SECONDS)
+        if len(views) == len(nodes):
+            self.confirm(list(views.values()))
+
+    async def _migrate(self, cluster: Cluster, entry: str) -> None:
+        """Move a slot with a few keys to a random other shard, in the steps of `redis-cli --cluster reshard`.
+
+        Raises Refused or Indeterminate.
+        """
+        async with self.lock:
+            view = await fetch_view(cluster, entry, LOOKUP_SECONDS)
+            tag, slot = next(self._unused)
+            giver = view.find_owner(slot)
+            shard = self._random.choice([one for one in self.shards if view.find_owner(one) != giver] or [0])
+            taker = view.find_owner(shard)
+            source, target = find_node(cluster, giver), find_node(cluster, taker)
+            if not (giver and taker and source and target and giver.is_healthy and taker.is_healthy):
+                raise Refused("a master is down")
+            keys = [f"{{{tag}}}{number}" for number in range(_KEYS_PER_MIGRATION)]
+            await call(cluster, target, "PING", timeout=LOOKUP_SECONDS)
+            await call_all(cluster, source, [("SET", key, 0) for key in keys], timeout=LOOKUP_SECONDS)
+            self._unchecked.add(slot)
+            setslot = ("CLUSTER", "SETSLOT", slot)
+            try:
+                await call(cluster, target, *setslot, "IMPORTING", giver.id)
+                await call(cluster, source, *setslot, "MIGRATING", taker.id)
+                await call(
+                    cluster, source, "MIGRATE", taker.address, PORT, "", 0, _MIGRATE_TIMEOUT_MS, "KEYS", *keys
+                )
+                closing = [(*setslot, "NODE", taker.id), ("CLUSTER", "NODES")]
+                imported = View((await call_all(cluster, target, closing))[1]).myself
+                released = View((await call_all(cluster, source, closing))[1]).myself
+            except (Refused, Indeterminate):
+                await _notify(cluster, [source, target], *setslot, "STABLE")
+                raise
+            if imported.epoch > released.epoch:
+                self._unchecked.remove(slot)
+                self._complete[slot] = shard
+            masters = [find_node(cluster, one) for one in view.members if one.slots and one.is_healthy]
+            others = [one for one in masters if one is not None and one not in (source, target)]
+            await _notify(cluster, others, *setslot, "NODE", taker.id)
+
+    def confirm(self, views: Sequence[View]) -> None:
+        """Mark the migrations as confirmed that all these views show. The caller passes every node's view."""
+        for slot in self._complete.keys() - self._confirmed:
+            owners = [view.find_owner(one) for view in views for one in (slot, self._complete[slot])]
+            if None not in owners and len({owner.id for owner in owners if owner}) == 1:
+                self._confirmed.add(slot)
+
+    def abandon_unconfirmed(self) -> None:
+        """Stop checking the unconfirmed migrations, because a disk that may be their only record is lost."""
+        for slot in self._complete.keys() - self._confirmed:
+            self._unchecked.add(slot)
+            del self._complete[slot]
+
+    def describe(self, view: View, names: Mapping[str, str], node: str) -> dict[str, str]:
+        """Return the node's slot owners as entries of its copy, which must be equal on all nodes.
+
+        `names` maps addresses to nodes. A slot without an owner and an undone migration are wrong even if all
+        nodes agree, so their entries have the node in their key.
+        """
+        members = view.list_owners()
+        owners = [names.get(one.address, one.id) if one else "no node" for one in members]
+        entries = {f"slot {slot}": f"owned by {owners[slot]}" for slot in self._complete}
+        unmoved = (
+            slot for slot in range(SLOTS) if slot not in self._complete and slot not in self._unchecked
+        )
+        entries["unmoved slots"] = ", ".join(
+            f"{owner} from {next(slots)}" for owner, slots in groupby(unmoved, owners.__getitem__)
+        )
+        if missing := [slot for slot, one in enumerate(members) if not one and slot not in self._unchecked]:
+            entries[f"missing slots of {node}"] = f"{len(missing)} without an owner, from {missing[0]}"
+        for slot in self._confirmed:
+            if owners[slot] != (expected := owners[self._complete[slot]]):
+                entries[f"undone migration of {slot} on {node}"] = f"owned by {owners[slot]}, not {expected}"
+        return entries
+
+
+async def _notify(cluster: Cluster, nodes: Sequence[str], *command: object) -> None:
+    """Send the command to the nodes, and ignore those that fail."""
+
+    async def send(node: str) -> None:
+        with suppress(Refused, Indeterminate):
+            await call(cluster, node, *command, timeout=LOOKUP_SECONDS)
+
+    await asyncio.gather(*map(send, nodes))
+
+
+def _generate_tags(used: set[int]) -> Iterator[tuple[int, int]]:
+    """Yield hash tags with their slots, each slot once and none that is in `used`."""
+    for tag in count():
+        slot = binascii.crc_hqx(str(tag).encode(), 0) % SLOTS
+        if slot not in used:
+            used.add(slot)
+            yield tag, slot
+
+
+def _parse_member(line: str) -> Member:
+    identity, address, flags, master, _, _, epoch, _, *ranges = line.split()
+    bounds = [one.split("-") for one in ranges if one[0] != "["]  # brackets mark an open migration
+    slots = [range(int(one[0]), int(one[-1]) + 1) for one in bounds]
+    return Member(identity, address.partition(":")[0], frozenset(flags.split(",")), master, int(epoch), slots)
