@@ -8,7 +8,7 @@ import signal
 import sys
 import time
 import zlib
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 BUDGET = "10min"
 _INDEX_SECONDS = 30.0
-"""How old the index page may get while no trial fails."""
+"""How old the index page may get while no trial has a new symptom."""
 _OF_THE_HUNT = ("--seed=", "--store=", "--budget=")
 """The options that do not describe a trial."""
 
@@ -40,7 +40,7 @@ def add(commands: Any) -> None:
         "concurrency, rate, nemesis, interval, fault duration, moment, time limit and settings that you "
         "leave out.",
     )
-    night.add_machines(hunt)
+    night.add_machines(hunt, "as many as the load and the memory allow")
     hunt.add_argument("--trials", type=count, metavar="N", help="stop after N trials, or at the budget")
     hunt.add_argument(
         "--resume", action="store_true", help="resume the last hunt; with --budget, also a finished one"
@@ -50,7 +50,10 @@ def add(commands: Any) -> None:
 
 
 def _hunt(options: argparse.Namespace) -> int:
+    from splitbrain.harness.execution.warmup import Ahead
+    from splitbrain.harness.night.admission import SharedMachine
     from splitbrain.harness.night.plan import PlanError
+    from splitbrain.harness.night.process import ThisMachine
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.store import StoreError
     from splitbrain.harness.trust import Untrusted
@@ -64,7 +67,10 @@ def _hunt(options: argparse.Namespace) -> int:
     except (PlanError, StoreError, NoCluster, WrongOption, UnknownName, Untrusted, SetupError) as error:
         return _complain(str(error), USAGE_ERROR)
     signal.signal(signal.SIGTERM, night.terminated)
-    with closing(keeper):
+    with closing(keeper), ExitStack() as stack:
+        if isinstance(machines, ThisMachine):
+            machines = stack.enter_context(closing(SharedMachine(space.workloads, options.jobs)))
+            stack.enter_context(closing(Ahead(space.workloads)))
         return _run(keeper, space, root, machines)
 
 
@@ -164,10 +170,7 @@ def _run(keeper: Keeper, space: Space, root: Path, machines: Machines) -> int:
     assert record.hunt is not None
     drawn, progress = trials.draw_all(space, record), _Progress(record)
     conductor = Conductor(keeper, root, machines, drawn=drawn, on_change=progress.show)
-    _say(
-        f"Hunting for {result.clock(conductor.left())} with --seed={record.hunt.seed}, {machines.room()} at "
-        f"a time: {keeper.folder}"
-    )
+    _say(f"Hunting for {result.clock(conductor.left())} with --seed={record.hunt.seed}: {keeper.folder}")
     obstacles, indexed = Obstacles(record), time.monotonic()
     stopped: tuple[str, int] | None = None
     try:
@@ -175,7 +178,7 @@ def _run(keeper: Keeper, space: Space, root: Path, machines: Machines) -> int:
             for entry in finished:
                 if conductor.left() > 0 and entry.reason != conductor.OUT_OF_TIME:
                     obstacles.check(entry)
-                if entry.failures or time.monotonic() - indexed > _INDEX_SECONDS:
+                if len(entry.trial_runs) > 1 or time.monotonic() - indexed > _INDEX_SECONDS:
                     index.refresh(root, sys.stdout)
                     indexed = time.monotonic()
     except KeyboardInterrupt:

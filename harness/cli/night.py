@@ -55,12 +55,12 @@ def add(commands: Any) -> None:
     add_trust(night, _night, "with --resume: use any code, commands and hosts that the night's record names")
 
 
-def add_machines(parser: argparse.ArgumentParser) -> None:
+def add_machines(parser: argparse.ArgumentParser, default_jobs: str = "one per core") -> None:
     """Add the options that choose where entries run."""
     parser.add_argument(
         "--on", metavar="ADDRESS", help="run on the workers of a Dask cluster: tcp://scheduler:8786"
     )
-    parser.add_argument("--jobs", type=count, metavar="N", help="runs at a time (default: one per core)")
+    parser.add_argument("--jobs", type=count, metavar="N", help=f"runs at a time (default: {default_jobs})")
 
 
 def machines_of(options: argparse.Namespace) -> Machines:

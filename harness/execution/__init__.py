@@ -5,24 +5,25 @@ from __future__ import annotations
 import asyncio
 import shlex
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import closing, nullcontext
 from pathlib import Path
 from typing import TextIO
 
 import msgspec
 
 from splitbrain.harness import index, store
-from splitbrain.harness.assembly import checkers_of, described, write_sources
+from splitbrain.harness.assembly import checkers_here, checkers_of, described, write_sources
 from splitbrain.harness.execution.inspection import keep
 from splitbrain.harness.execution.recheck import trust_flag
-from splitbrain.harness.execution.warmup import Ahead
+from splitbrain.harness.execution.warmup import Ahead, compiling_alone
 from splitbrain.harness.history import History
-from splitbrain.harness.run.checking import conclude, judge
+from splitbrain.harness.run.checking import judge, publish, weigh
+from splitbrain.harness.run.crowding import CROWDED, Crowding
 from splitbrain.harness.run.loop import run_in
 from splitbrain.harness.run.problems import Problem
 from splitbrain.harness.run.progress import Phases, Progress, kernels_told
 from splitbrain.harness.run.recorder import Unwritable
-from splitbrain.harness.store import Results, TestRecord
+from splitbrain.harness.store import ProblemRecord, Results, TestRecord
 from splitbrain.harness.test import Test
 from splitbrain.harness.test import followers as followers_of
 from splitbrain.harness.worlds import Cluster, Configurable, SetupError, World
@@ -51,12 +52,15 @@ def execute(
     stop_on_violation: bool = False,
     began: Callable[[Path], None] = lambda directory: None,
     is_trial: bool = False,
+    crowding: Crowding | None = None,
 ) -> tuple[Path, Results]:
     """Do the run that the record describes, show its progress, and return its folder and what came out.
 
     `soon`: the workloads of the runs that may follow; what judges them is compiled meanwhile.
     `began`: called with the folder, before the first operation.
-    `is_trial`: a run that passes gets no report and no scenario, and the caller refreshes the index.
+    `is_trial`: a run that passes gets no report and no scenario, and the caller refreshes the index and
+    compiles the kernels ahead.
+    `crowding`: excuses time bounds that are missed on a saturated machine.
 
     Raises Missing; StoreError or Unwritable if there is no room for a single event; KeyboardInterrupt if
     Ctrl-C came before the first operation, or twice.
@@ -73,16 +77,19 @@ def execute(
         record = described(record, test, world)
         store.write_test(directory, record)
         write_sources(directory, test)
-        with closing(Ahead([record.workload, *soon])):
-            problems, phases = _drive(record, test, world, directory, terminal, stop_on_violation)
+        with nullcontext() if is_trial else closing(Ahead([record.workload, *soon])):
+            problems, phases = _drive(record, test, world, directory, terminal, stop_on_violation, crowding)
         with kernels_told(record.name, terminal):
             history = History.read(directory / "history.jsonl", keep=not is_trial)
             if is_trial:
-                results = judge(history, checkers_of(test), problems, test.nemesis.safety_only)
+                with compiling_alone(record.workload):
+                    results = _judge_trial(test, history, problems, crowding)
                 if results.outcome in store.KEPT:
                     store.write_results(directory, results)
                     return directory, results
-            results = conclude(directory, history, checkers_of(test), problems, test.nemesis.safety_only)
+            else:
+                results = judge(history, checkers_of(test), problems, test.nemesis.safety_only)
+            results = publish(directory, results)
         # Other worlds need more than a scenario has: hosts, an image.
         if record.world == "sim" or (record.world == "netns" and results.outcome in ("invalid", "allowed")):
             try:
@@ -94,8 +101,28 @@ def execute(
     return directory, results
 
 
+def _judge_trial(
+    test: Test, history: History, problems: Sequence[Problem], crowding: Crowding | None
+) -> Results:
+    """Check the history of a trial. It is short, so no checker needs a process of its own."""
+    results = judge(history, checkers_here(test), problems, test.nemesis.safety_only)
+    if results.outcome != "no liveness" or crowding is None or not crowding.was_saturated:
+        return results
+    # The recovery has repeated its wait. A checker's bound, such as that of availability, was not extended.
+    if crowding.is_overbooked or not any(problem.kind == "recovery" for problem in problems):
+        results.problems.append(ProblemRecord(kind="crowded", message=CROWDED))
+        results.outcome, results.summary = weigh(results.verdicts, results.problems, test.nemesis.safety_only)
+    return results
+
+
 def _drive(
-    record: TestRecord, test: Test, world: World, directory: Path, terminal: TextIO, stop_on_violation: bool
+    record: TestRecord,
+    test: Test,
+    world: World,
+    directory: Path,
+    terminal: TextIO,
+    stop_on_violation: bool,
+    crowding: Crowding | None,
 ) -> tuple[Sequence[Problem], Phases]:
     """The run itself."""
     progress = Progress(test.name, test.nemesis.marks, terminal)
@@ -110,7 +137,9 @@ def _drive(
 
     try:
         with progress.shown():
-            problems = run_in(test, world, directory, phases, followers=followers, inspect=inspect)
+            problems = run_in(
+                test, world, directory, phases, followers=followers, inspect=inspect, crowding=crowding
+            )
             return problems, phases
     except Unwritable as error:
         if not (directory / "history.jsonl").exists():

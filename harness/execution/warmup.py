@@ -21,7 +21,7 @@ import sys
 import tempfile
 import threading
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
 import msgspec
@@ -65,6 +65,17 @@ class Ahead:
         assert process.stdin is not None
         process.stdin.close()
         process.wait()
+
+
+@contextmanager
+def compiling_alone(workload: str) -> Iterator[None]:
+    """Let one trial at a time check its history until the workload's kernels are cached.
+
+    Otherwise all trials of a new machine would compile the same kernels side by side.
+    """
+    is_cached = ":" in workload or _mark(workload).exists() or not cache.keeps()
+    with nullcontext() if is_cached else _alone("trials"):
+        yield
 
 
 def _kill_group(leader: int) -> None:

@@ -12,6 +12,7 @@ from typing import IO, Protocol
 import msgspec
 
 from splitbrain import ROOT
+from splitbrain.harness.night.fork_server import ForkServer
 from splitbrain.harness.night.work import Job
 from splitbrain.harness.options import SIMULATED_WORLD
 from splitbrain.harness.store.night import EntryRecord
@@ -79,19 +80,11 @@ class ThisMachine:
 class Process:
     """Implements `Worker`."""
 
-    def __init__(self, job: Job, output: Path) -> None:
+    def __init__(self, job: Job, output: Path, server: ForkServer | None = None) -> None:
         self._output = output
-        path = os.pathsep.join([str(ROOT), *filter(None, sys.path)])
+        self.has_ended = False
         with output.open("wb") as file:
-            self._process = subprocess.Popen(
-                [sys.executable, "-P", "-m", "splitbrain.harness.night.work"],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=file,
-                env=os.environ | {"PYTHONPATH": path},
-                # Ctrl-C is for the conductor, which passes it on. (Priorities count only within a session.)
-                process_group=0,
-            )
+            self._process = _start_interpreter(file) if server is None else server.fork(file)
         if job.entry.world == SIMULATED_WORLD:
             os.setpriority(os.PRIO_PROCESS, self._process.pid, _NICE)
         assert self._process.stdin is not None and self._process.stdout is not None
@@ -122,6 +115,7 @@ class Process:
         except BrokenPipeError:
             pass
         code = self._process.wait()
+        self.has_ended = True
         self.stdout.close()
         if code == 0:
             self._output.unlink(missing_ok=True)
@@ -131,6 +125,18 @@ class Process:
         how = f"was killed by {signal.Signals(-code).name}" if code < 0 else f"ended with exit code {code}"
         last = self._output.read_text(errors="replace").splitlines()[-_OUTPUT_LINES:]
         return f"its process {how}: {' / '.join(last) or 'it said nothing'}"
+
+
+def _start_interpreter(stderr: IO[bytes]) -> subprocess.Popen[bytes]:
+    return subprocess.Popen(
+        [sys.executable, "-P", "-m", "splitbrain.harness.night.work"],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=stderr,
+        env=os.environ | {"PYTHONPATH": os.pathsep.join([str(ROOT), *filter(None, sys.path)])},
+        # The scheduler passes Ctrl-C on. A new session would do too, but priorities count only within one.
+        process_group=0,
+    )
 
 
 def settled(entry: EntryRecord, died: str | None) -> EntryRecord:

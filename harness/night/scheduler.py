@@ -8,6 +8,7 @@ Rules
    for in the simulator next, if it is planned there: there it can be made small. And one that is simulated
    goes well with one that is not: the one needs a processor all the time, the other hardly any.
 3. What a process tells is in the record before the process goes on; one that dies costs its own entry.
+   A hunt's record grows long, so trials that have not failed are saved in batches.
 4. However the night ends, its processes end first, and the record says what became of them. A night that was
    killed takes them with it, and its record says the same (`harness.store.night.read`).
 5. Nothing begins where there is no room for what it would leave.
@@ -45,6 +46,10 @@ _TRIAL_ROOM_BYTES = 1 << 30
 report that as a bug."""
 _DRAWS_MAX = 20
 """Trials that are drawn in search of one that would be over in time."""
+_POLL_SECONDS = 0.25
+"""How often a hunt asks whether its machines have room for another trial."""
+_SAVE_SPACING = 100
+"""The time between two saves of a hunt's record, in units of the processor time that the last one took."""
 
 _LOOKED_FOR = "failed on real processes"
 
@@ -80,6 +85,8 @@ class Conductor:
         self._selector = selectors.DefaultSelector()
         self._spent_before = self.record.spent_seconds
         self._began = time.monotonic()
+        self._next_save = self._began
+        self._is_saved = True
 
     def finished(self) -> Generator[EntryRecord, None, None]:
         """Go on with the night; each entry as soon as it is over.
@@ -117,7 +124,17 @@ class Conductor:
 
     def _save(self) -> None:
         self.record.spent_seconds = round(self._spent(), 1)
+        began = time.process_time()
         self._keeper.save()
+        self._next_save = time.monotonic() + _SAVE_SPACING * (time.process_time() - began)
+        self._is_saved = True
+
+    def _save_change(self, entry: EntryRecord) -> None:
+        """Save the record. A hunt may put that off, unless the entry has failed (rule 3)."""
+        self.record.spent_seconds = round(self._spent(), 1)
+        self._is_saved = False
+        if self.record.hunt is None or entry.failures or time.monotonic() >= self._next_save:
+            self._save()
 
     # --- Beginning
 
@@ -131,7 +148,7 @@ class Conductor:
                     break
                 raise StoreError(f"{self._root}: only {free >> 20} MB are free, too few for another run")
             entry.state = "running"
-            self._save()
+            self._save_change(entry)
             output = self._keeper.folder / "output" / f"{number}.txt"
             job = Job(entry=entry, store=str(self._root), seconds=self.left(), trial=self._trial())
             try:
@@ -140,6 +157,9 @@ class Conductor:
             except OSError as error:
                 entry.state = "planned"
                 raise store.unwritable(output, error) from error
+            except KeyboardInterrupt:
+                entry.state = "planned"
+                raise
             self._workers[number] = worker
             self._selector.register(worker.stdout, selectors.EVENT_READ, number)
         return bool(self._workers)
@@ -151,9 +171,8 @@ class Conductor:
     def _trial(self) -> Trial | None:
         if self.record.hunt is None:
             return None
-        rerun = (runs[0].trial for entry in self.record.entries if len(runs := entry.trial_runs) > 1)
-        known = sorted({trial.cause for trial in rerun if trial is not None})
-        return Trial(known_causes=known, events=self.record.hunt.events)
+        known, directory = sorted(self.record.list_symptoms()), str(self._keeper.folder.resolve())
+        return Trial(known_causes=known, events=self.record.hunt.events, night=directory)
 
     def _in_time(self) -> list[int]:
         """Return the planned entries that would be over in time."""
@@ -203,16 +222,18 @@ class Conductor:
         for number, worker in self._told():
             if worker is None:
                 self._look_for(self.record.entries[number])
-            self._save()
+            self._save_change(self.record.entries[number])
             if worker is not None:
                 worker.go_on()
                 self._on_change(number)
             else:
                 yield self.record.entries[number]
+        if not self._is_saved and time.monotonic() >= self._next_save:
+            self._save()
 
     def _told(self) -> Iterator[tuple[int, Worker | None]]:
         """Wait until something is told, and put it into the record. None: that was the last."""
-        for key, _ in self._selector.select():
+        for key, _ in self._selector.select(None if self.record.hunt is None else _POLL_SECONDS):
             number: int = key.data
             worker = self._workers[number]
             entry = worker.heard()

@@ -11,8 +11,8 @@ Rules
 3. Whatever is known is told at once, and nothing goes on until it is written down (`harness.night.scheduler`
    does that): who is killed has lost nothing but what was under way.
 4. Ctrl-C and the end of the night's time are no failures: what there is by then is told, and judged.
-5. A hunt's trial is one run in any world. If it fails of a cause that is new to the hunt, it is rerun a few
-   times, and only then are its nodes' disks kept. A run that passes keeps nothing but its records.
+5. A hunt's trial is one run in any world. If it fails with a symptom that is new to the hunt, it is rerun
+   a few times, and only then are its nodes' disks kept. A run that passes keeps only its records.
 
 The process speaks through its standard streams, in lines of JSON. It gets a `Job` and tells the entry as it
 is now, and gets an empty line for each that was written down. When its standard input ends, whoever began it
@@ -27,6 +27,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from io import FileIO
 from pathlib import Path
 from queue import SimpleQueue
@@ -37,6 +38,7 @@ from splitbrain.harness import assembly, store
 from splitbrain.harness.execution import Missing, execute
 from splitbrain.harness.night import plan, trial
 from splitbrain.harness.options import SIMULATED_WORLD, rerun, resolve
+from splitbrain.harness.run.crowding import Crowding
 from splitbrain.harness.run.recorder import Unwritable
 from splitbrain.harness.simulation import scenario, shrink, sweep, words
 from splitbrain.harness.simulation.keep import keep_run
@@ -57,9 +59,13 @@ class Trial(msgspec.Struct, kw_only=True):
     """What a trial has to know of its hunt."""
 
     known_causes: list[str]
-    """The causes of failures that were rerun already."""
+    """The symptoms of the trials that had failed when this one began."""
     events: dict[str, str]
     """`HuntRecord.events`."""
+    night: str = ""
+    """The directory of the hunt's record, which has the later failures. Another machine cannot read it."""
+    is_overbooked: bool = False
+    """See `Crowding`."""
 
 
 class Job(msgspec.Struct, kw_only=True):
@@ -88,7 +94,7 @@ class Work:
         entry = self.entry
         try:
             if self._trial is not None:
-                self._try(self._trial)
+                self._try()
             elif entry.world == SIMULATED_WORLD:
                 self._simulate()
             elif self._run(self._record()).outcome is not None and self._doubtful() and self._time():
@@ -128,8 +134,18 @@ class Work:
 
         test = assembly.test_of(test_record)
         world = resolve.world(self._options)
+        crowding = None
+        if self._trial is not None and entry.world != SIMULATED_WORLD:
+            crowding = Crowding(is_overbooked=self._trial.is_overbooked)
         directory, results = execute(
-            test_record, test, world, self._root, sys.stdout, began=begun, is_trial=self._trial is not None
+            test_record,
+            test,
+            world,
+            self._root,
+            sys.stdout,
+            began=begun,
+            is_trial=self._trial is not None,
+            crowding=crowding,
         )
         done.seconds = round(time.monotonic() - began, 3)
         if (why := _cut_short(results)) is not None:
@@ -145,24 +161,33 @@ class Work:
                 entry.outcome, entry.summary = results.outcome, results.summary
         self._tell(entry)
         if self._trial is not None:
-            self._tidy(directory, results, done)
+            self._delete_unneeded_files(directory, results, done)
         return done
 
     # --- In a hunt
 
-    def _try(self, hunt: Trial) -> None:
-        first = self._run(self._record())
-        if not _has_new_cause(first, hunt):
+    def _try(self) -> None:
+        if not self._has_new_symptom(self._run(self._record())):
             return
         for _ in range(1 if self.entry.world == SIMULATED_WORLD else RERUNS):
             if not self._time() or self._run(self._record()).outcome is None:
                 return
 
-    def _tidy(self, directory: Path, results: Results, done: RunRecord) -> None:
+    def _has_new_symptom(self, run: RunRecord) -> bool:
+        """Return whether the run failed with a symptom that no trial before it had."""
         assert self._trial is not None
+        if run.outcome not in store.FAILED or run.trial is None:
+            return False
+        known = set(self._trial.known_causes)
+        if self._trial.night:
+            with suppress(store.StoreError, OSError):
+                known |= night.read(Path(self._trial.night)).list_symptoms(before=run.folder)
+        return not known.issuperset(run.trial.symptoms)
+
+    def _delete_unneeded_files(self, directory: Path, results: Results, done: RunRecord) -> None:
         if results.outcome in store.KEPT:
             trial.keep_only_records(directory)
-        elif not (_has_new_cause(done, self._trial) and done is self.entry.trial_runs[0]):
+        elif not (self._has_new_symptom(done) and done is self.entry.trial_runs[0]):
             trial.delete_data(directory)
 
     # --- In the simulator
@@ -228,10 +253,6 @@ class Work:
         (folder / night.TEST).write_text(words.test(smallest))
 
 
-def _has_new_cause(run: RunRecord, hunt: Trial) -> bool:
-    return run.outcome in store.FAILED and run.trial is not None and run.trial.cause not in hunt.known_causes
-
-
 def _cut_short(results: Results) -> str | None:
     """Why the run says nothing, if it ended too early for reasons that have nothing to do with its system."""
     whys = [problem.message for problem in results.problems if problem.kind in ("interrupted", "store")]
@@ -241,7 +262,8 @@ def _cut_short(results: Results) -> str | None:
 # --- The process -------------------------------------------------------------------------------------------
 
 
-def _main() -> None:
+def main() -> None:
+    """Do the job that arrives on standard input."""
     told = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
     # Unbuffered: of a buffer that a thread reads Python cannot let go when it ends.
@@ -268,4 +290,4 @@ def _listen(orders: FileIO, written: SimpleQueue[bytes], over: threading.Event) 
 
 
 if __name__ == "__main__":
-    _main()
+    main()

@@ -37,6 +37,7 @@ _BY_PROBLEM: Mapping[str, Outcome] = {
     "no-success": "unknown",
     "harness": "unknown",
     "store": "unknown",
+    "crowded": "unknown",
     "interrupted": "valid",
 }
 
@@ -102,6 +103,8 @@ def weigh(
         for verdict in verdicts
         if not (safety_only and verdict.outcome == "liveness")
     ]
+    if any(problem.kind == "crowded" for problem in problems):
+        reasons = [reason for reason in reasons if reason[0] != "no liveness"]
     if not verdicts:
         reasons.append(("unknown", "nothing was checked"))
     elif safety_only:
@@ -124,7 +127,11 @@ def conclude(
 
     What cannot be written does not hide the verdict, but nothing is green without it.
     """
-    results = judge(history, checkers, problems, safety_only)
+    return publish(directory, judge(history, checkers, problems, safety_only))
+
+
+def publish(directory: Path, results: Results) -> Results:
+    """Write verdicts.json and the report. Return the results, with a problem for what was not written."""
     try:
         store.write_results(directory, results)
         try:

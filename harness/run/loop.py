@@ -46,6 +46,7 @@ from typing import Any, Protocol
 from splitbrain.harness import store
 from splitbrain.harness.errors import raised
 from splitbrain.harness.history import UNSUPPORTED, Op
+from splitbrain.harness.run.crowding import Crowding
 from splitbrain.harness.run.driver import Frozen
 from splitbrain.harness.run.exits import Exits
 from splitbrain.harness.run.phases import Phases
@@ -104,6 +105,7 @@ async def run(
     *,
     followers: Sequence[Follower] = (),
     inspect: Inspect | None = None,
+    crowding: Crowding | None = None,
 ) -> Result:
     """Run the test. `directory` exists; gets `history.jsonl` and `nodes/`.
 
@@ -111,7 +113,7 @@ async def run(
     cannot be written, and asyncio.CancelledError if cancelled (as by Ctrl-C during the set-up, or a second
     one later); the world is taken down then too.
     """
-    return await _Run(test, world, directory, observer, followers, inspect).run()
+    return await _Run(test, world, directory, observer, followers, inspect, crowding).run()
 
 
 def run_in(
@@ -122,9 +124,10 @@ def run_in(
     *,
     followers: Sequence[Follower] = (),
     inspect: Inspect | None = None,
+    crowding: Crowding | None = None,
 ) -> Sequence[Problem]:
     """`run` on the world's own event loop; returns the problems. That the world gave up is one, too."""
-    running = run(test, world, directory, observer, followers=followers, inspect=inspect)
+    running = run(test, world, directory, observer, followers=followers, inspect=inspect, crowding=crowding)
     try:
         return world.run(running).problems
     except WorldError as error:
@@ -142,7 +145,9 @@ class _Run:
         observer: Observer,
         followers: Sequence[Follower],
         inspect: Inspect | None,
+        crowding: Crowding | None,
     ) -> None:
+        self.crowding = crowding
         self.test = test
         self.world = world
         self.directory = directory
@@ -181,7 +186,7 @@ class _Run:
             cluster.on_violation(self._violated)
             try:
                 await self._start_system(cluster)
-                self.phases = Phases(self.test, cluster, recorder, self.problems, self._begin)
+                self.phases = Phases(self.test, cluster, recorder, self.problems, self._begin, self.crowding)
                 await self.phases.run()
             except Frozen:
                 pass  # it is among the problems

@@ -9,6 +9,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Generator, Operation
 from splitbrain.harness.history import COMPARE, NEMESIS, Op
 from splitbrain.harness.run import final_phase, replicas
+from splitbrain.harness.run.crowding import Crowding
 from splitbrain.harness.run.driver import Driver
 from splitbrain.harness.run.injection import Injector
 from splitbrain.harness.run.interpreter import Interpreter
@@ -39,7 +40,9 @@ class Phases:
         recorder: Recorder,
         problems: Problems,
         on_phase: Callable[[str], None],
+        crowding: Crowding | None = None,
     ) -> None:
+        self.crowding = crowding
         self.test = test
         self.cluster = cluster
         self.problems = problems
@@ -180,7 +183,7 @@ class Phases:
         return left
 
     async def _recover(self, clients: Generator) -> Generator | None:
-        return await Recovery(self.test, self.cluster, self.driver, self.left_out).run(clients)
+        return await Recovery(self.test, self.cluster, self.driver, self.left_out, self.crowding).run(clients)
 
     async def _inject(self, operation: Operation) -> Any:
         if operation.f == COMPARE:
@@ -197,7 +200,14 @@ class Phases:
         system, options = self.test.system, self.test.options
         assert isinstance(system, Replicated)
         bound = system.recovery_bound(options)
-        return await replicas.compare(system, self.cluster, options, bound, self.problems.add_bug)
+        if self.crowding is not None:
+            self.crowding.begin_wait()
+        waited = 0.0
+        while True:
+            value = await replicas.compare(system, self.cluster, options, bound, self.problems.add_bug)
+            waited = value["waited"] = round(waited + value["waited"], 3)
+            if not (value["differences"] and self.crowding is not None and self.crowding.should_wait_again()):
+                return value
 
     def _note_failed_injection(self, message: str) -> None:
         self.problems.add("injection", message)

@@ -10,7 +10,16 @@ from typing import Literal
 from splitbrain.harness.history import UNSUPPORTED
 
 ProblemKind = Literal[
-    "violation", "setup", "injection", "crash", "harness", "store", "no-success", "recovery", "interrupted"
+    "violation",
+    "setup",
+    "injection",
+    "crash",
+    "harness",
+    "store",
+    "no-success",
+    "recovery",
+    "interrupted",
+    "crowded",
 ]
 
 
@@ -24,6 +33,7 @@ class Problem:
     harness: a bug in a client, generator or nemesis · store: there was no room to record the rest ·
     no-success: a function was tried and never succeeded, or the final operations of a node did not ·
     recovery: it did not serve again after the heal ·
+    crowded: a time bound was missed on a saturated machine (`harness.run.crowding`) ·
     interrupted: the user pressed Ctrl-C (what was recorded is judged as it is)."""
     message: str
     at: float | None = None

@@ -9,6 +9,7 @@ from splitbrain.harness import generator as gen
 from splitbrain.harness.errors import raised
 from splitbrain.harness.generator import Generator, Thread
 from splitbrain.harness.history import Op
+from splitbrain.harness.run.crowding import CROWDED, Crowding
 from splitbrain.harness.run.driver import Driver
 from splitbrain.harness.systems import RejectsProbes, has_settled
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -26,7 +27,15 @@ _POLL_SECONDS = 0.1
 class Recovery:
     """One recovery of the cluster, without the nodes that are `left_out`."""
 
-    def __init__(self, test: Test, cluster: Cluster, driver: Driver, left_out: Set[str]) -> None:
+    def __init__(
+        self,
+        test: Test,
+        cluster: Cluster,
+        driver: Driver,
+        left_out: Set[str],
+        crowding: Crowding | None = None,
+    ) -> None:
+        self.crowding = crowding
         self.test = test
         self.cluster = cluster
         self.driver = driver
@@ -36,6 +45,8 @@ class Recovery:
     async def run(self, clients: Generator) -> Generator | None:
         """Let the clients go on until the system has recovered. Returns what is left."""
         self.driver.begin("recovery")
+        if self.crowding is not None:
+            self.crowding.begin_wait()
         settling = asyncio.create_task(self._settle())
         try:
             return await self._await_recovery(settling, clients)
@@ -124,6 +135,16 @@ class Recovery:
             deadline = expired
         if not settling.done():  # clients had no more to do
             await asyncio.wait([settling], timeout=max(0.0, (deadline - self.driver.now()) / 1e9))
+        is_late = False
+        while (silent or not settling.done()) and self._should_wait_again(deadline):
+            is_late, deadline = True, self.driver.now() + gen.nanoseconds(bound)
+            if silent:
+                await probe()
+            await asyncio.wait([settling], timeout=max(0.0, (deadline - self.driver.now()) / 1e9))
+        if is_late and not silent and settling.done():
+            self.problems.add("crowded", CROWDED)
+        elif self.crowding is not None:
+            self.crowding.end_wait()
         if not self.problems.has("interrupted") and self.driver.now() >= deadline:
             if silent:
                 what = f"no operation succeeded on {', '.join(sorted(silent))}"
@@ -133,6 +154,13 @@ class Recovery:
             elif not settling.done():
                 self._not_recovered(f"{test.system.name} did not settle", healed)
         return gen.clients(left)
+
+    def _should_wait_again(self, deadline: int) -> bool:
+        has_timed_out = self.driver.now() >= deadline and not self.problems.has("interrupted")
+        if self.crowding is None or not has_timed_out:
+            return False
+        has_crashed = not all(map(self.cluster.running, set(self.test.nodes) - self.left_out))
+        return not has_crashed and self.crowding.should_wait_again()
 
     def _not_recovered(self, what: str, healed: int) -> None:
         seconds = (self.driver.now() - healed) / 1e9

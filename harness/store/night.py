@@ -196,6 +196,18 @@ class NightRecord(msgspec.Struct, kw_only=True):
     hunt: HuntRecord | None = None
     """Set if the entries are drawn and not planned."""
 
+    def list_symptoms(self, before: str | None = None) -> set[str]:
+        """Return the symptoms of a hunt's failed trials. `before`: of those judged before this run only."""
+        symptoms: set[str] = set()
+        judged = [entry for entry in self.entries if entry.trial_runs]
+        for entry in sorted(judged, key=lambda one: one.judged_seconds):
+            first = entry.trial_runs[0]
+            if before is not None and first.folder == before:
+                break
+            if first.outcome in store.FAILED and first.trial is not None:
+                symptoms.update(first.trial.symptoms)
+        return symptoms
+
 
 class _Kind(msgspec.Struct):
     hunt: HuntRecord | None = None

@@ -109,6 +109,8 @@ def _failed(results: Results) -> Iterator[str]:
     for problem in results.problems:
         if problem.kind == "crash":
             yield f"{CRASHED}: {_last_words(problem)}"
+    if any(problem.kind == "crowded" for problem in results.problems):
+        return
     if any(problem.kind == "recovery" for problem in results.problems) or any(
         verdict.valid == "invalid" and verdict.outcome == "liveness" for verdict in results.verdicts
     ):

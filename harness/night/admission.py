@@ -1,0 +1,83 @@
+"""Decides how many trials of a hunt run on this machine at once.
+
+A trial mostly waits for timeouts, so one for each core would leave the machine idle. Further trials are
+admitted one by one, while the measured load and the free memory allow it.
+"""
+
+from __future__ import annotations
+
+import math
+import sys
+from collections import deque
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+from splitbrain.harness.night.fork_server import ForkServer
+from splitbrain.harness.night.process import Process, ThisMachine
+from splitbrain.harness.night.work import Job
+from splitbrain.harness.workers import capacity, load
+
+LOAD_MAX = 0.75
+"""No further trial starts above this load. The rest is for the bursts of the trials that are running."""
+WINDOW_SECONDS = 2.5
+"""The load is the mean over this time."""
+SPACING_CORE_SECONDS = 1.5
+"""The time between two admissions, times the cores. A trial's cost has to show before the next one starts."""
+TRIALS_PER_CORE_MAX = 12
+MEMORY_RESERVE_BYTES = 2 << 30
+
+
+class SharedMachine:
+    """This machine, for the trials of a hunt. Implements `harness.night.process.Machines`."""
+
+    def __init__(self, workloads: Sequence[str], jobs: int | None = None) -> None:
+        """`jobs`: a fixed number of trials at a time, whatever the load."""
+        self._workloads = workloads
+        self._is_fixed = jobs is not None
+        self._least = ThisMachine(jobs).room()
+        self._cores = capacity.cores()
+        self._workers: list[Process] = []
+        self._samples = deque([load.take_sample()])
+        self._last_start = -math.inf
+        self._server: ForkServer | None = None
+
+    def room(self) -> int:
+        """Return how many trials may run now. Call it several times a second."""
+        self._workers = [worker for worker in self._workers if not worker.has_ended]
+        if self._is_fixed or not self._has_spare_capacity():
+            return self._least
+        return max(self._least, min(len(self._workers) + 1, TRIALS_PER_CORE_MAX * self._cores))
+
+    def _has_spare_capacity(self) -> bool:
+        now = load.take_sample()
+        self._samples.append(now)
+        while len(self._samples) > 2 and now.seconds - self._samples[1].seconds >= WINDOW_SECONDS:
+            self._samples.popleft()
+        measured = now.load_since(self._samples[0])
+        return (
+            measured is not None
+            and measured < LOAD_MAX
+            and now.seconds - self._last_start >= SPACING_CORE_SECONDS / self._cores
+            and capacity.memory() >= MEMORY_RESERVE_BYTES
+        )
+
+    def begin(self, job: Job, output: Path) -> Process:
+        if job.trial is not None:
+            job.trial.is_overbooked = self._is_fixed and self._least > self._cores
+        self._workers.append(self._start(job, output))
+        self._last_start = load.take_sample().seconds
+        return self._workers[-1]
+
+    def _start(self, job: Job, output: Path) -> Process:
+        if sys.platform == "linux":  # the system libraries of macOS do not survive a fork
+            self._server = self._server or ForkServer(job.entry.system, job.entry.world, self._workloads)
+            with suppress(OSError):
+                return Process(job, output, self._server)
+            self.close()  # the next trial gets a new server
+        return Process(job, output)
+
+    def close(self) -> None:
+        if self._server is not None:
+            self._server.close()
+            self._server = None

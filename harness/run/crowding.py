@@ -1,0 +1,49 @@
+"""Keeps a system from being blamed for a time bound that it missed because it got no processor time.
+
+A hunt runs many clusters at once, so its trials use this. Any other run holds the system to its bounds.
+
+Rules
+-----
+1. If the processors were saturated during a wait for the system, the wait is repeated.
+2. A system that recovers only then has no verdict on its liveness: the run gets a `crowded` problem.
+3. A system that does not recover in any of the waits has failed. Other trials end meanwhile, and the hunt
+   starts none on a saturated machine, so the load is not the hunt's. With `--jobs` it may be, and then the
+   run has no verdict.
+"""
+
+from __future__ import annotations
+
+from splitbrain.harness.workers import load
+
+SATURATED = 0.93
+"""The mean load from which on processes are assumed to have waited long for a processor."""
+EXTRA_WAITS = 2
+
+CROWDED = "A time bound was missed while the processors were saturated, which says nothing of the system"
+
+
+class Crowding:
+    """The load of the machine during one run's waits for the system."""
+
+    def __init__(self, *, is_overbooked: bool = False) -> None:
+        """`is_overbooked`: whether the hunt starts more trials than there are cores, whatever the load."""
+        self.is_overbooked = is_overbooked
+        self.was_saturated = False
+        """Whether the processors were saturated during any wait so far."""
+        self._sample = load.take_sample()
+        self._waits_left = EXTRA_WAITS
+
+    def begin_wait(self) -> None:
+        self._sample, self._waits_left = load.take_sample(), EXTRA_WAITS
+
+    def end_wait(self) -> bool:
+        """Return whether the processors were saturated since the wait began, or was last repeated."""
+        earlier, self._sample = self._sample, load.take_sample()
+        is_saturated = (self._sample.load_since(earlier) or 0.0) >= SATURATED
+        self.was_saturated |= is_saturated
+        return is_saturated
+
+    def should_wait_again(self) -> bool:
+        """End a wait that has timed out, and return whether to repeat it."""
+        self._waits_left -= 1
+        return self.end_wait() and self._waits_left >= 0

@@ -1,0 +1,59 @@
+"""Measures how busy the processors are that this process may use."""
+
+from __future__ import annotations
+
+import os
+import time
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from splitbrain.harness.workers import capacity
+
+STAT = Path("/proc/stat")
+
+
+@dataclass(frozen=True, slots=True)
+class Sample:
+    """The kernel's counters of processor time at one moment. They include other programs."""
+
+    seconds: float
+    """The monotonic clock."""
+    busy_ticks: int = 0
+    total_ticks: int = 0
+    quota_seconds: float = 0.0
+    """The container's processor time, divided by the cores that its quota allows; 0 without a quota."""
+
+    def load_since(self, earlier: Sample) -> float | None:
+        """Return the share of processor time that was used since `earlier`, or None if it is unknown."""
+        ticks, seconds = self.total_ticks - earlier.total_ticks, self.seconds - earlier.seconds
+        if ticks <= 0 or seconds <= 0:
+            return None
+        of_quota = (self.quota_seconds - earlier.quota_seconds) / seconds
+        return max((self.busy_ticks - earlier.busy_ticks) / ticks, of_quota)
+
+
+def take_sample() -> Sample:
+    """Read the counters. They stay at 0 on systems other than Linux."""
+    return Sample(time.monotonic(), *_read_ticks(), _read_quota_seconds())
+
+
+def _read_ticks() -> tuple[int, int]:
+    busy = total = 0
+    with suppress(OSError, ValueError):
+        lines = STAT.read_text().splitlines()
+        allowed = {f"cpu{number}" for number in os.sched_getaffinity(0)}
+        for name, *fields in map(str.split, lines):
+            if name in allowed:
+                user, nice, system, idle, iowait, irq, softirq, steal = map(int, fields[:8])
+                used = user + nice + system + irq + softirq + steal
+                busy, total = busy + used, total + used + idle + iowait
+    return busy, total
+
+
+def _read_quota_seconds() -> float:
+    with suppress(OSError, ValueError, KeyError):  # the quota is "max" if there is none
+        quota, period = map(int, (capacity.CGROUP / "cpu.max").read_text().split())
+        counters = dict(map(str.split, (capacity.CGROUP / "cpu.stat").read_text().splitlines()))
+        return int(counters["usage_usec"]) / 1e6 / (quota / period)
+    return 0.0
