@@ -12,6 +12,7 @@ from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.schedule import SEVERAL_DATACENTERS, Timing, faults, short_reigns
+from splitbrain.nemesis.sequences import is_sequence, schedule_sequence
 
 
 class Kill:
@@ -54,6 +55,8 @@ def schedule_kills(
     name: str, nodes: int, timing: Timing, random: Random, able: frozenset[str]
 ) -> list[Operation]:
     """Return the operations of a fault that ends processes and starts them again."""
+    if is_sequence(timing):
+        return schedule_sequence(name, nodes, timing, random)
     if timing.short_reigns:
         return short_reigns(name, timing, random, starts_again=True)
     return faults(name, list_targets(nodes, able), timing, random)

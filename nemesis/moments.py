@@ -3,6 +3,11 @@
     election        right after another leader is elected, which is seen to: the present one hands over, or
                     is killed and started again at once
     log:TEXT        when a line with TEXT appears in a node's log; a fault that hits `one` node hits that one
+    action          when an operator's action has begun; a fault that hits `one` node hits a node of the
+    action
+
+With `+SECONDS` after the name, as in `log+0.05:TEXT`, each fault follows its moment by a random delay of up
+to that time.
 
 A schedule says from when on the moment counts. If it does not come soon, the fault comes without it, and the
 history says so. The schedule stands still meanwhile, and the run lasts as much longer: each fault is as long
@@ -15,6 +20,8 @@ fault waits for the line until the time limit (`Provoked`).
 from __future__ import annotations
 
 import asyncio
+import math
+import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -26,7 +33,7 @@ import msgspec
 from splitbrain.harness import generator as gen
 from splitbrain.harness.faults.kinds import KILL, kind_of
 from splitbrain.harness.faults.timeline import AWAIT_MOMENT, is_start
-from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step
+from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Step, nanoseconds
 from splitbrain.harness.history import Op
 from splitbrain.harness.systems import Reconfigurable
 from splitbrain.harness.systems.clients import Indeterminate, Refused
@@ -38,7 +45,7 @@ from splitbrain.nemesis.factory import NemesisError
 from splitbrain.nemesis.schedule import Postponed as Postponed
 from splitbrain.nemesis.schedule import postponed
 
-ELECTION, LOG = "election", "log:"
+ELECTION, ACTION, LOG = "election", "action", "log:"
 
 PATIENCE_SECONDS = 5.0
 """How long a moment is waited for: elections are over by then."""
@@ -47,13 +54,34 @@ _LOG_POLL_SECONDS = 0.001
 """The work that a line announces may be over within milliseconds."""
 _WATCH_SECONDS = 1.0
 """The longest `await-moment`. The run cannot end while one lasts."""
+_ACTION_SECONDS = 0.1
+"""How long after its start an action still counts as a moment."""
+
+
+def parse_moment(text: str) -> tuple[str, float]:
+    """Split a value of `--moment` into the moment and its longest delay in seconds. Raises NemesisError."""
+    head, colon, line = text.partition(":")
+    name, plus, delay = head.partition("+")
+    moment = name + colon + line
+    is_known = moment in (ELECTION, ACTION) or (moment.startswith(LOG) and moment != LOG)
+    if not is_known or (plus and not re.fullmatch(r"\d{1,3}(\.\d+)?", delay)):
+        raise NemesisError(
+            f"no moment {text!r}; there are {ELECTION}, {ACTION}, and {LOG}TEXT for a line in a log "
+            "(with a delay: log+0.05:TEXT)"
+        )
+    return moment, float(delay or 0)
 
 
 def at_moment(moment: str, whole: Package, parts: Sequence[Package]) -> Package:
     """Return the package that is composed of these parts, with faults that wait for the moment."""
     actions = [part for part in parts if all(kind_of(name).operator_action for name in part.kinds)]
     faults = [part for part in parts if part not in actions and part.generator is not None]
-    if not (moment.startswith(LOG) and actions and faults):
+    name, _ = parse_moment(moment)
+    if name == ACTION and not (actions and faults):
+        raise NemesisError(
+            f"the moment {ACTION} needs an operator's action and a fault: maintenance,kill:one"
+        )
+    if name == ELECTION or not (actions and faults):
         generator = Postponed(gen.lift(whole.generator))
         return replace(whole, nemesis=AtMoment(whole.nemesis, moment), generator=generator)
     return replace(
@@ -104,7 +132,9 @@ class Provoked(msgspec.Struct, frozen=True):
         if event.f == AWAIT_MOMENT and isinstance(event.value, Mapping) and event.value["node"] is not None:
             assert self.waiting_since is not None
             return Provoked(actions, faults, self.late + event.time - self.waiting_since, has_come=True)
-        return msgspec.structs.replace(self, actions=actions, faults=faults)
+        has_waited = is_start(event.f) and isinstance(event.value, Mapping) and "moment" in event.value
+        late = self.late + (nanoseconds(event.value["waited"]) if has_waited else 0)
+        return msgspec.structs.replace(self, actions=actions, faults=faults, late=late)
 
 
 def _time_of(step: Step) -> float:
@@ -116,22 +146,20 @@ class AtMoment:
 
     def __init__(self, nemesis: Nemesis, moment: str, exempt: frozenset[str] = frozenset()) -> None:
         """Raises NemesisError."""
-        if moment != ELECTION and not (moment.startswith(LOG) and moment != LOG):
-            raise NemesisError(
-                f"no moment {moment!r}; there are {ELECTION}, and {LOG}TEXT for a line in a log"
-            )
         self.fs = nemesis.fs
         self._nemesis = nemesis
-        self._moment = moment
+        self._moment, self._delay_max = parse_moment(moment)
         self._exempt = exempt
         self._logs: _Logs | None = None
         """What consecutive `await-moment` operations have read."""
         self._logged: str | None = None
         """The node in whose log the last of them found the line."""
+        self._action: tuple[float, Sequence[str]] = (-math.inf, ())
+        """The event loop's time at which the last operator's action began, and its nodes."""
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         if operation.f == AWAIT_MOMENT:
-            return await self._watch(environment.cluster, operation.value)
+            return await self._watch(environment, operation.value)
         self._logs = None
         given = operation.value if isinstance(operation.value, Mapping) else {}
         if "deposed" in given:
@@ -140,9 +168,13 @@ class AtMoment:
             repeated = await self._nemesis.invoke(environment, operation)
             kept = ("moment", "missed", "deposed", *(["waited"] if "deposed" in given else []))
             return {**repeated, "waited": 0.0, **{name: given[name] for name in kept if name in given}}
-        if not is_start(operation.f) or operation.f in self._exempt or "nodes" in given:
-            return await self._nemesis.invoke(environment, operation)
         loop = asyncio.get_running_loop()
+        if is_start(operation.f) and operation.f in self._exempt:
+            action = await self._nemesis.invoke(environment, operation)
+            self._action = loop.time(), action["nodes"]
+            return action
+        if not is_start(operation.f) or "nodes" in given:
+            return await self._nemesis.invoke(environment, operation)
         began = loop.time()
         note: dict[str, Any] = {}
         environment = targets.at_home(environment)
@@ -156,6 +188,8 @@ class AtMoment:
                     environment = replace(environment, one=logged)
         except TimeoutError:
             note |= {"note": f"{self._moment} did not come within {PATIENCE_SECONDS:g} s", "missed": True}
+        if self._delay_max and "missed" not in note:
+            await asyncio.sleep(environment.random.uniform(0.0, self._delay_max))
         await await_idle()
         waited = loop.time() - began
         told: dict[str, Any] = await self._nemesis.invoke(environment, operation)
@@ -167,11 +201,17 @@ class AtMoment:
     def _text(self) -> str:
         return self._moment.removeprefix(LOG)
 
-    async def _watch(self, cluster: Cluster, seconds: float) -> dict[str, Any]:
-        logs = self._logs = self._logs or _Logs(cluster)
-        with suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                self._logged = await logs.await_line(self._text)
+    async def _watch(self, environment: Environment, seconds: float) -> dict[str, Any]:
+        began, nodes = self._action
+        if self._moment != ACTION:
+            logs = self._logs = self._logs or _Logs(environment.cluster)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(seconds):
+                    self._logged = await logs.await_line(self._text)
+        elif nodes and asyncio.get_running_loop().time() - began <= _ACTION_SECONDS:
+            self._logged, self._action = environment.random.choice(nodes), (-math.inf, ())
+        else:
+            await asyncio.sleep(seconds)
         return {"awaited": self._moment, "node": self._logged}
 
 

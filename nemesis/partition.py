@@ -13,6 +13,7 @@ from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import grudges, targets
 from splitbrain.nemesis.grudges import Grudge
 from splitbrain.nemesis.schedule import SEVERAL_DATACENTERS, Timing, faults, short_reigns
+from splitbrain.nemesis.sequences import POSITION, is_sequence, schedule_sequence
 
 SUCCESSION = "succession"
 
@@ -98,6 +99,8 @@ async def _grudge(environment: Environment, target: str | Mapping[str, Any]) -> 
             sides = grudges.split_one(nodes, node)
         case "one":
             sides = grudges.split_one(nodes, targets.one(environment))
+        case str() if target.startswith(POSITION):
+            sides = grudges.split_one(nodes, targets.find_at_position(environment, target))
         case "halves":
             sides = grudges.bisect(nodes)
         case "random-halves" | "one-way":
@@ -131,13 +134,17 @@ def partition(nodes: int, timing: Timing, random: Random, able: frozenset[str]) 
     ]
     always = next(one for one in (targets.DATACENTER, SUCCESSION, "leader") if one in possible)
     reign = max(_REIGN_SECONDS, _REIGN * timing.fault_seconds)
+    if is_sequence(timing):
+        schedule = schedule_sequence("partition", nodes, timing, random)
+    elif timing.short_reigns:
+        schedule = short_reigns("partition", timing, random)
+    else:
+        schedule = _halved(faults("partition", possible, timing, random, always, 2 * reign), reign)
     return Package(
         name="partition",
         capabilities=frozenset({"cut"}),
         nemesis=Partition(),
-        generator=short_reigns("partition", timing, random)
-        if timing.short_reigns
-        else _halved(faults("partition", possible, timing, random, always, 2 * reign), reign),
+        generator=schedule,
         final_generator=Operation("stop-partition"),
         marks=(Mark("partition", frozenset({"start-partition"}), frozenset({"stop-partition"}), "#d62728"),),
     )

@@ -10,7 +10,8 @@ from splitbrain.harness.generator import Operation
 from splitbrain.harness.test import Environment, Mark, Package
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.kill import list_targets
-from splitbrain.nemesis.schedule import Timing, faults
+from splitbrain.nemesis.schedule import LEADER, Timing, faults
+from splitbrain.nemesis.sequences import LATEST, SUCCESSOR, is_sequence, schedule_sequence
 
 
 class Pause:
@@ -23,11 +24,12 @@ class Pause:
 
     def __init__(self) -> None:
         self._paused: set[str] = set()
+        self._latest: list[str] = []
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         cluster = environment.cluster
         if operation.f == "start-pause":
-            nodes, note = await targets.processes(environment, operation.value)
+            nodes, note = await self._choose_nodes(environment, operation.value)
             self._paused.update(nodes)
             await asyncio.gather(*(cluster.pause(node) for node in nodes))
             return {"target": targets.name(operation.value), "nodes": nodes, **note}
@@ -37,6 +39,16 @@ class Pause:
         self._paused.clear()
         return {"nodes": nodes}
 
+    async def _choose_nodes(self, environment: Environment, target: Any) -> tuple[list[str], dict[str, Any]]:
+        if target == LATEST:
+            return await targets.processes(environment, {"nodes": self._latest})
+        self._latest, note = await targets.processes(environment, LEADER if target == SUCCESSOR else target)
+        if target != SUCCESSOR:
+            return self._latest, note
+        # A fault takes the place of the last one of its kind, so it has to name that one's nodes too.
+        nodes, _ = await targets.processes(environment, {"nodes": [*self._paused, *self._latest]})
+        return nodes, note
+
 
 def pause(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
     """Pauses of every kind, over the time limit."""
@@ -44,7 +56,9 @@ def pause(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> P
         name="pause",
         capabilities=frozenset({"pause"}),
         nemesis=Pause(),
-        generator=faults("pause", list_targets(nodes, able), timing, random),
+        generator=schedule_sequence("pause", nodes, timing, random)
+        if is_sequence(timing)
+        else faults("pause", list_targets(nodes, able), timing, random),
         final_generator=Operation("stop-pause"),
         marks=(Mark("pause", frozenset({"start-pause"}), frozenset({"stop-pause"}), "#e69f00"),),
     )

@@ -20,7 +20,7 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Operation,
 from splitbrain.harness.generator.core import Wrapper, fill
 from splitbrain.harness.history import Op
 from splitbrain.harness.test import Package, SpareFaults
-from splitbrain.nemesis.schedule import Postponed, Timing, postponed, shortest_turn
+from splitbrain.nemesis.schedule import KeepingLengths, Postponed, Timing, postponed, shortest_turn
 from splitbrain.nemesis.targets import ALL_DOWN
 
 BOOT_SECONDS = 0.5
@@ -79,6 +79,8 @@ def _has_started_nodes(completed: Op) -> bool:
 def with_spare_faults(make: Callable[[Timing, Random], Package], timing: Timing, stream: str) -> Package:
     """Make a package that can draw its faults again. `stream` names its source of randomness."""
     package = make(timing, Random(stream))
+    if timing.duration and isinstance(package.generator, list):
+        package = replace(package, generator=KeepingLengths(gen.lift(package.generator)))
     seconds = 2.25 * max(SPARE_TURN_SECONDS, shortest_turn(timing.fault_seconds))  # a lead-in and two turns
     spare = Timing(seconds, timing.fault_seconds, targets=timing.targets, alone=timing.alone)
     if timing.duration:

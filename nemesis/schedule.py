@@ -26,6 +26,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.harness.faults.timeline import is_start
 from splitbrain.harness.generator import Context, Generator, Operation, Step, nanoseconds
 from splitbrain.harness.generator.core import Wrapper
 from splitbrain.harness.history import NEMESIS, Op
@@ -97,6 +98,40 @@ class Postponed(Wrapper, frozen=True):
         if event.process == NEMESIS and isinstance(event.value, Mapping) and "moment" in event.value:
             late += nanoseconds(event.value["waited"])
         return Postponed(self.source.update(context, event), late)
+
+
+class KeepingLengths(Wrapper, frozen=True):
+    """A schedule that is postponed whenever a fault starts late, so that the fault still gets its length.
+
+    The nemesis does one operation at a time, and one may take seconds. Without this, the operations that
+    became due meanwhile would follow at once, and their faults would end as soon as they began.
+    """
+
+    late_ns: int = 0
+    starting: str | None = None
+    """The function of the start that is under way."""
+    invoked_ns: int | None = None
+
+    def op(self, context: Context) -> Step:
+        step = self.source.op(context.at(0))  # at time 0, an operation keeps its planned time
+        if not isinstance(step, tuple):
+            return step
+        planned, source = step
+        assert planned.time is not None
+        operation = msgspec.structs.replace(planned, time=max(context.time, planned.time + self.late_ns))
+        if not is_start(planned.f):
+            return operation, KeepingLengths(source, self.late_ns)
+        return operation, KeepingLengths(source, max(self.late_ns, context.time - planned.time), planned.f)
+
+    def update(self, context: Context, event: Op) -> Generator:
+        source = self.source.update(context, event)
+        if event.process != NEMESIS or event.f != self.starting:
+            return self if source is self.source else msgspec.structs.replace(self, source=source)
+        if self.invoked_ns is None:
+            return KeepingLengths(source, self.late_ns, self.starting, event.time)
+        if isinstance(event.value, Mapping) and "moment" in event.value:  # `Postponed` adds that wait
+            return KeepingLengths(source, self.late_ns)
+        return KeepingLengths(source, self.late_ns + event.time - self.invoked_ns)
 
 
 def postponed(source: Generator, context: Context, late: int) -> Step:

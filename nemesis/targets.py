@@ -21,6 +21,7 @@ from splitbrain.harness.worlds import InjectionError
 from splitbrain.harness.worlds.instants import await_idle
 from splitbrain.nemesis.grudges import majority
 from splitbrain.nemesis.schedule import LEADER, NEXT_LEADER
+from splitbrain.nemesis.sequences import POSITION
 
 PROCESS_TARGETS = ("leader", "one", "minority", "majority", "all")
 DATACENTER = "datacenter"
@@ -79,6 +80,12 @@ def one(environment: Environment) -> str:
     node = environment.one or random.choice(cluster.nodes)
     running = [other for other in cluster.nodes if cluster.running(other)]
     return node if node in running or not running else random.choice(running)
+
+
+def find_at_position(environment: Environment, target: str) -> str:
+    """Return the server that a target such as `node-2` means, unless a moment has chosen another node."""
+    possible = servers(environment)
+    return environment.one or possible[(int(target.removeprefix(POSITION)) - 1) % len(possible)]
 
 
 def datacenter(environment: Environment) -> Sequence[str]:
@@ -160,6 +167,8 @@ async def processes(
         chosen = [node]
     elif target == "one":
         chosen = [environment.one or random.choice(cluster.nodes)]
+    elif str(target).startswith(POSITION):
+        chosen = [find_at_position(environment, target)]
     elif target == "minority":
         chosen = random.sample(possible, len(possible) - majority(len(possible)))
     elif target == "majority":

@@ -1,8 +1,10 @@
 """`splitbrain hunt`: a night whose entries are drawn while it goes on.
 
-space      what the trials can draw from, given the system, the world and the user's options
-trials     from a seed to a trial
-obstacles  when a hunt stops because its trials do not start
+space       what the trials can draw from, given the system, the world and the user's options
+trials      from a seed to a trial
+faults      the faults of a trial
+experience  what earlier trials mean for a draw
+obstacles   when a hunt stops because its trials do not start
 
 `harness.night` runs the trials, and `harness.index.hunt` sums them up.
 """

@@ -29,6 +29,8 @@ class Space:
     fixed: Sequence[str]
     """The user's options, which hold for every trial."""
     workloads: Sequence[str]
+    shares: Mapping[str, float]
+    """The weight of each workload. Those that test the same promise share one weight."""
     kinds: Mapping[int | None, Sequence[str]]
     """The kinds of fault for each node count that may be drawn. The key is None if the count is fixed."""
     nodes: Sequence[int | None]
@@ -67,7 +69,8 @@ def explore(fixed: Sequence[str], *, is_local: bool = True) -> Space:
     largest = widest[max(widest, key=lambda count: count or 0)]
     validate.check(largest)
     names = workloads.named(value(given, "workload") or "all")
-    promised = _promised(largest, names, is_named=value(given, "workload") not in (None, "all"))
+    promises = _find_promises(largest, names, is_named=value(given, "workload") not in (None, "all"))
+    promised, sentences = [*promises], [*promises.values()]
     tests = {count: _test(options, promised[0]) for count, options in widest.items()}
     test, world = _test(largest, promised[0]), resolve.world(largest)
     if is_local and (missing := lacking(test, world)) is not None:
@@ -76,6 +79,7 @@ def explore(fixed: Sequence[str], *, is_local: bool = True) -> Space:
     return Space(
         fixed=fixed,
         workloads=promised,
+        shares={name: 1 / sentences.count(sentence) for name, sentence in promises.items()},
         kinds={count: sorted(frozenset[str]().union(*one.nemesis.asked)) for count, one in tests.items()},
         nodes=nodes,
         settings=settings,
@@ -148,15 +152,16 @@ def _test(options: Options, workload: str) -> Test:
         raise PlanError(str(error)) from error
 
 
-def _promised(options: Options, names: Sequence[str], *, is_named: bool) -> Sequence[str]:
-    """Return the workloads that the system promises. Raises PlanError if a named one is not among them."""
+def _find_promises(options: Options, names: Sequence[str], *, is_named: bool) -> dict[str, str]:
+    """Return the sentence of each workload's promise. Raises PlanError if a named workload has none."""
     tests = {name: assembly.test_of(resolve.record(options, name, "none")) for name in names}
     refusals = {name: why for name, test in tests.items() if (why := assembly.unpromised(test))}
     if refusals and (is_named or len(refusals) == len(tests)):
         raise PlanError(next(iter(refusals.values())))
     promises = {name: test.promise for name, test in tests.items() if test.promise is not None}
     # A workload whose violations are all `allowed` can find no bug.
-    return [name for name, promise in promises.items() if promise.given or is_named] or [*promises]
+    useful = [name for name, promise in promises.items() if promise.given or is_named] or [*promises]
+    return {name: promises[name].sentence for name in useful}
 
 
 def _settings(

@@ -9,46 +9,47 @@ Rules
 4. Faults that no system promises to survive (`nemesis.beyond`) are not drawn.
 5. The first trial has no drawn setting, and the second has all. So a system that does not start and a
    search space that it rejects show at once, and can be told apart (`harness.hunt.obstacles`).
+6. Later draws depend on the outcomes of earlier trials (`harness.hunt.experience`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from random import Random
 from typing import Literal
 
 from splitbrain.harness import assembly
-from splitbrain.harness.faults.kinds import MAINTENANCE, UPGRADE, kind_of
+from splitbrain.harness.hunt.experience import Experience
+from splitbrain.harness.hunt.faults import Faults, draw_faults
 from splitbrain.harness.hunt.space import Space
 from splitbrain.harness.night import plan
 from splitbrain.harness.options import Options, parsed, value
 from splitbrain.harness.store.night import EntryRecord, NightRecord
 from splitbrain.harness.test import Workload
-from splitbrain.nemesis.moments import ELECTION, LOG
 
 Settings = Literal["none", "all", "some"]
 
 TIME_LIMIT_SECONDS = 12.0
-"""Of a trial, unless its workload or its faults need longer."""
+"""The shortest main phase of a trial."""
 
-_KIND_COUNTS = (1, 1, 2, 2, 2, 3, 3, 4)
-_INTERVALS = (*[1 / 6] * 4, *[1 / 4] * 3, *[1 / 3] * 3, 1 / 2, 1 / 2, 1.0, 2.0)
-"""Times between two faults of one kind, in units of `System.fault_seconds`."""
-_DURATIONS = (0.1, 0.25, 0.5)
-"""The share of an interval that a fault lasts."""
-_RATES = (0.5, 1.0, 2.0, 4.0)
-"""In units of the workload's own rate."""
+_LENGTHS = (2.0, 3.0, 3.0)
+"""The main phase of a trial with faults, in units of `System.fault_seconds`."""
+_RATES = (0.25, 0.25, 0.5, 0.5, 0.5, 1.0, 1.0, 2.0)
+"""In units of the workload's own rate. Operations take most of a trial's processor time."""
+_HIGH_RATES = (4.0, 8.0)
+_RATE_MAX = 1000.0
+"""One event loop performs and records all operations, and does not get much further."""
+_HIGH_LOAD_CHANCE = 1 / 10
+"""For a trial with faults. One without faults can find only races, so it always has a high load."""
 _CLIENTS_PER_NODE = (1, 2, 4)
-_ISOLATING_WEIGHT = 3
-"""How much more often a kind is drawn if it takes nodes out of the cluster."""
-_NO_FAULT_CHANCE = 1 / 16
-_MAINTENANCE_CHANCE = 1 / 2
-_AIM_AT_WORK_CHANCE = 1 / 2
-_AIM_AT_ELECTION_CHANCE = 1 / 8
-_AIM_AT_LEADER_CHANCE = 1 / 4
-_SETTING_CHANCE = 1 / 2
+_HIGH_CLIENTS_PER_NODE = (4, 8)
+_SETTING_CHANCES = (0.25, 0.5, 0.75, 1.0)
+"""A trial draws one of them for all its settings, because some work needs several small thresholds."""
+_EXPERIENCE_TRIALS = 1000
+"""How many of the latest trials influence a draw."""
 _ATTEMPTS = 50
 """How often a seed draws again after a combination that cannot run."""
+_OF_MODEL = ("--concurrency=", "--rate=", "--setting=")
 
 
 def draw_all(space: Space, record: NightRecord) -> Iterator[EntryRecord]:
@@ -58,95 +59,76 @@ def draw_all(space: Space, record: NightRecord) -> Iterator[EntryRecord]:
     while hunt.trials_max is None or len(record.entries) < hunt.trials_max:
         seed = Random(f"{hunt.seed}/trial/{hunt.drawn}").getrandbits(31)
         hunt.drawn += 1
-        number = len(record.entries)
-        yield draw(space, seed, "none" if number == 0 else "all" if number == 1 else "some")
+        number, experience = len(record.entries), Experience(record.entries[-_EXPERIENCE_TRIALS:])
+        yield draw(space, seed, "none" if number == 0 else "all" if number == 1 else "some", experience)
 
 
-def draw(space: Space, seed: int, settings: Settings = "some") -> EntryRecord:
+def draw(
+    space: Space, seed: int, settings: Settings = "some", experience: Experience | None = None
+) -> EntryRecord:
     """Return the trial of a seed. Raises PlanError if the user's options leave none that can run."""
     random, given = Random(f"{seed}/hunt"), parsed(space.fixed, "hunt")
+    experience = experience or Experience()
     for _ in range(_ATTEMPTS):
-        name = _draw_workload(space, random)
-        words = [*_draw_run(space, given, assembly.workload(name), random)]
-        words += _draw_settings(space, settings, random)
+        nodes = random.choice(space.nodes)
+        faults = draw_faults(space, given, nodes, experience, random)
+        if (model := faults.model) is None:
+            name = _draw_workload(space, experience, random)
+            words = [*_draw_load(given, nodes, assembly.workload(name), faults, random)]
+            words += _draw_settings(space, settings, random)
+        else:
+            name, nodes = model.workload, value(parsed(model.options), "nodes")
+            words = [word for word in model.options if word.startswith(_OF_MODEL) and word not in space.fixed]
+        words += [f"--nodes={nodes}"] if nodes else []
+        words += _draw_times(space, given, assembly.workload(name), faults, random)
+        # The user's options come last, so they override the drawn ones.
         entry = plan.entry_of(parsed([*words, *space.fixed]), name, seed)
         if entry.state == "planned":
             return entry
     raise plan.PlanError(entry.reason)
 
 
-def _draw_workload(space: Space, random: Random) -> str:
-    """Draw a long workload less often, so that each gets the same share of the time."""
-    weights = [1 / assembly.workload(name).time_limit for name in space.workloads]
+def _draw_workload(space: Space, experience: Experience, random: Random) -> str:
+    """Draw a workload. A long one is drawn less often, so that it gets no more than its share of the time."""
+    weights = [
+        space.shares[name] * experience.weigh(name) / assembly.workload(name).time_limit
+        for name in space.workloads
+    ]
     return random.choices(space.workloads, weights)[0]
 
 
-def _draw_run(space: Space, given: Options, workload: Workload, random: Random) -> Iterator[str]:
-    """Yield the options for size, load, faults and length. The user's options follow and override them."""
-    nodes = random.choice(space.nodes)
-    if nodes is not None:
-        yield f"--nodes={nodes}"
+def _draw_load(
+    given: Options, nodes: int | None, workload: Workload, faults: Faults, random: Random
+) -> Iterator[str]:
+    is_high = faults.nemesis == "none" or random.random() < _HIGH_LOAD_CHANCE
     size = (nodes or value(given, "nodes") or 5) * value(given, "datacenters")
-    yield f"--concurrency={max(2, size * random.choice(_CLIENTS_PER_NODE))}"
-    yield f"--rate={workload.rate * random.choice(_RATES):g}"
-    nemesis, moment = _draw_faults(space, given, nodes, random)
-    yield f"--nemesis={nemesis}"
-    yield f"--moment={moment}"
+    clients = size * random.choice(_HIGH_CLIENTS_PER_NODE if is_high else _CLIENTS_PER_NODE)
+    yield f"--concurrency={max(2, clients)}"
+    rate = workload.rate * random.choice(_HIGH_RATES if is_high else _RATES)
+    yield f"--rate={min(rate, max(_RATE_MAX, workload.rate)):g}"
+
+
+def _draw_times(
+    space: Space, given: Options, workload: Workload, faults: Faults, random: Random
+) -> Iterator[str]:
+    """Yield the options for the faults and for the length of the main phase."""
+    yield f"--nemesis={faults.nemesis}"
+    yield f"--moment={faults.moment}"
     # A workload that asks for more than the default time measures something slow.
     seconds = workload.time_limit if workload.time_limit > Workload.time_limit else TIME_LIMIT_SECONDS
-    if nemesis != "none":
-        # The run stands still while a fault waits for an election, so these faults are few.
-        intervals = [one for one in _INTERVALS if one >= 1 / 2 or moment != ELECTION]
-        interval = round(space.fault_seconds * random.choice(intervals), 2) or 1.0
-        interval = value(given, "interval") or max(interval, 2 * (value(given, "fault-duration") or 0))
+    if faults.nemesis != "none":
+        unit = space.fault_seconds or 1.0
+        duration = value(given, "fault-duration") or faults.duration * unit
+        interval = value(given, "interval") or float(f"{duration + faults.quiet * unit:.3g}")
+        share = faults.duration / (faults.duration + faults.quiet)
         yield f"--interval={interval}"
-        yield f"--fault-duration={interval * random.choice(_DURATIONS):.3g}"
-        seconds = max(seconds, 2.25 * interval)  # a lead-in and two turns
+        yield f"--fault-duration={interval * share:.3g}"
+        seconds = max(seconds, unit * random.choice(_LENGTHS), 2.25 * interval)  # a lead-in and two turns
     yield f"--time-limit={seconds:g}"
 
 
-def _draw_faults(space: Space, given: Options, nodes: int | None, random: Random) -> tuple[str, str]:
-    """Return the values of `--nemesis` and `--moment`."""
-    nemesis, moment = value(given, "nemesis"), value(given, "moment")
-    if nemesis is not None:
-        return nemesis, moment or ""
-    possible = space.kinds[nodes]
-    needs_faults = any(value(given, name) for name in ("moment", "interval", "fault-duration", "upgrade-to"))
-    if not needs_faults and random.random() < _NO_FAULT_CHANCE:
-        return "none", ""
-    kinds = _draw_kinds([kind for kind in possible if kind not in (MAINTENANCE.name, UPGRADE.name)], random)
-    kinds += [UPGRADE.name] * (UPGRADE.name in possible)
-    work: list[str] = []
-    if MAINTENANCE.name in possible and space.operations and random.random() < _MAINTENANCE_CHANCE:
-        work = random.sample(space.operations, random.randint(1, len(space.operations)))
-    isolating = [kind for kind in kinds if kind_of(kind).isolates]
-    target = ""
-    if moment is None and isolating:
-        logged = [operation for operation in work if operation in space.moments]
-        if logged and random.random() < _AIM_AT_WORK_CHANCE:
-            # At a line in a log, the target `one` is the node that logged it.
-            kinds, work, target = isolating[:1], logged[:1], ":one"
-            moment = LOG + space.moments[logged[0]]
-        elif nodes != 1 and random.random() < _AIM_AT_ELECTION_CHANCE:
-            kinds, work, moment = isolating[:2], [], ELECTION
-        elif nodes != 1 and random.random() < _AIM_AT_LEADER_CHANCE:
-            target = ":leader"
-    names = [kind + target * (kind in isolating) for kind in sorted(kinds)]
-    names += [f"{MAINTENANCE.name}:{operation}" for operation in sorted(work)]
-    return ",".join(names) or "none", moment or ""
-
-
-def _draw_kinds(possible: Sequence[str], random: Random) -> list[str]:
-    left, drawn = list(possible), []
-    for _ in range(min(random.choice(_KIND_COUNTS), len(left))):
-        weights = [_ISOLATING_WEIGHT if kind_of(kind).isolates else 1 for kind in left]
-        drawn.append(random.choices(left, weights)[0])
-        left.remove(drawn[-1])
-    return drawn
-
-
 def _draw_settings(space: Space, settings: Settings, random: Random) -> Iterator[str]:
-    chance = {"none": 0.0, "all": 1.0, "some": _SETTING_CHANCE}[settings]
+    chance = {"none": 0.0, "all": 1.0, "some": random.choice(_SETTING_CHANCES)}[settings]
     for name, values in space.settings.items():
         if random.random() < chance:
             yield f"--setting={name}={random.choice(values)}"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -22,6 +23,8 @@ class Cause:
     trials: Sequence[EntryRecord]
     example: EntryRecord
     """The trial that repeated best, or else the first."""
+    others: Mapping[str, Sequence[str]]
+    """The other symptoms of these trials and their reruns, each with the directories of its runs."""
 
     @property
     def run(self) -> str | None:
@@ -47,7 +50,7 @@ class Cause:
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """What a hunt has found and tried. Reruns count only in `Cause.story`."""
+    """What a hunt has found and tried. Reruns count in the faults, but not as trials."""
 
     seconds: float
     outcomes: Counter[Outcome]
@@ -124,11 +127,12 @@ def summarize(record: NightRecord) -> Summary:
         if outcome not in KEPT:
             (failures if outcome in FAILED else doubts)[trial.cause].append(entry)
         if outcome != "setup failed":
-            for group, name in _choices(entry):
+            for group, name in dict.fromkeys(_choices(entry)):
                 tried[group][name] += 1
-        faults.update(trial.faults)
+        for run in entry.trial_runs:
+            faults.update(run.trial.faults if run.trial is not None else {})
         happened.update(trial.events, trial.faults, (name.partition(":")[0] for name in trial.faults))
-        happened.update(_values(entry, "moment") if trial.aimed else ())
+        happened.update(_list_moments(entry) if trial.aimed else ())
     drawn = {name for counts in tried.values() for name in counts}
     expected = [name for name in tried["fault"] if name.partition(":")[0] in KINDS and name != "broken-disk"]
     gaps = {
@@ -148,6 +152,8 @@ def lines(summary: Summary, root: Path) -> Iterator[str]:
         yield f"  {cause.example.summary.strip().splitlines()[0]}"
         yield f"  report: {root / str(cause.run) / 'report.html'}"
         yield f"  again:  {cause.command}"
+        for symptom, runs in cause.others.items():
+            yield f"  also, in {_counted(len(runs), 'run')}: {symptom} ({root / runs[0] / 'report.html'})"
     for cause in summary.doubts:
         yield from ("", f"No verdict in {_counted(len(cause.trials), 'trial')}: {cause.name}")
         yield f"  report: {root / cause.run / 'report.html'}" if cause.run else f"  again:  {cause.command}"
@@ -163,7 +169,7 @@ def progress_line(record: NightRecord, number: int, position: int) -> str:
     assert run.trial is not None
     name = f"trial {number + 1}" + f", rerun {position}" * bool(position)
     faults = _counted(sum(run.trial.faults.values()), "fault")
-    cause = "" if run.outcome in KEPT else f": {run.trial.cause}"
+    cause = "" if run.outcome in KEPT else f": {'; '.join(run.trial.symptoms)}"
     return (
         f"[{clock(record.spent_seconds)}/{clock(record.budget_seconds)}] {name}: {entry.workload}, "
         f"{entry.nemesis}, {faults}: {run.outcome}{cause}"
@@ -176,7 +182,7 @@ def clock(seconds: float) -> str:
     return f"{minutes // 60}:{minutes % 60:02}:{rest:02}" if minutes >= 60 else f"{minutes}:{rest:02}"
 
 
-_GROUPS = ("workload", "node count", "fault", "moment", "setting")
+_GROUPS = ("workload", "node count", "fault", "target", "moment", "setting")
 
 
 def _choices(entry: EntryRecord) -> Iterator[tuple[str, str]]:
@@ -186,8 +192,15 @@ def _choices(entry: EntryRecord) -> Iterator[tuple[str, str]]:
         kind, _, target = name.partition(":")
         is_work = kind == MAINTENANCE.name and target not in ("", "leader", "one", "all")
         yield "fault", kind if kind in KINDS and not is_work else name
-    for option in ("moment", "setting"):
-        yield from ((option, text) for text in _values(entry, option))
+        if kind in KINDS and target and not is_work:
+            yield "target", name
+    yield from (("moment", moment) for moment in _list_moments(entry))
+    yield from (("setting", text) for text in _values(entry, "setting"))
+
+
+def _list_moments(entry: EntryRecord) -> list[str]:
+    """Return the trial's moment without its delay, if it has one."""
+    return [re.sub(r"^(\w+)\+[\d.]+", r"\1", moment) for moment in _values(entry, "moment")]
 
 
 def _values(entry: EntryRecord, option: str) -> list[str]:
@@ -209,10 +222,25 @@ def _repeats(entry: EntryRecord) -> int:
 def _causes(trials: Mapping[str, Sequence[EntryRecord]]) -> list[Cause]:
     """Return a cause for each group, the most frequent first."""
     causes = [
-        Cause(name, some, max(some, key=lambda one: (_repeats(one), len(one.trial_runs))))
+        Cause(
+            name,
+            some,
+            max(some, key=lambda one: (_repeats(one), len(one.trial_runs))),
+            _find_others(name, some),
+        )
         for name, some in trials.items()
     ]
     return sorted(causes, key=lambda cause: -len(cause.trials))
+
+
+def _find_others(cause: str, trials: Sequence[EntryRecord]) -> dict[str, list[str]]:
+    """Return the directories of the failed runs by symptom, except for the symptom `cause`."""
+    others: defaultdict[str, list[str]] = defaultdict(list)
+    for run in (run for entry in trials for run in entry.trial_runs if run.outcome in FAILED):
+        for symptom in run.trial.symptoms if run.trial is not None else ():
+            if symptom != cause:
+                others[symptom].append(str(run.folder))
+    return dict(others)
 
 
 def _listed(counts: Counter[str]) -> str:

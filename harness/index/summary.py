@@ -33,7 +33,9 @@ def _lines(view: View) -> Iterator[str]:
             yield f"\n**{plain(bug.symptom)}.** {plain(words.story(bug))}"
     if view.hunt is not None:
         yield ""
-        yield from (f"- **{plain(cause.name)}.** {cause.story}" for cause in view.hunt.failures)
+        for cause in view.hunt.failures:
+            others = f" Also: {plain('; '.join(cause.others))}." if cause.others else ""
+            yield f"- **{plain(cause.name)}.** {cause.story}{others}"
         yield from (f"- {heading}: {plain(text)}" for heading, text in view.hunt.coverage)
     for grid in view.grids:
         yield from _grid(grid)

@@ -312,10 +312,10 @@ TABLE: Sequence[Option] = (
     ),
     Option(
         "moment",
-        "start faults right after a leader election, or when a node logs a line with TEXT, instead of "
-        "at random times",
+        "start faults right after a leader election, as an operator's action begins, or when a node logs a "
+        "line with TEXT, instead of at random times; log+0.05:TEXT adds a random delay of up to 0.05 s",
         field="moment",
-        metavar="election|log:TEXT",
+        metavar="election|action|log:TEXT",
         default="",
         defaults={"hunt": None},
     ),

@@ -1,5 +1,6 @@
 """The course and the result of a hunt, with runs whose outcomes the test decides."""
 
+import itertools
 import json
 import os
 import shutil
@@ -20,6 +21,8 @@ from tests.support.night_command import last
 HUNT = ["hunt", "--system=memory", "--budget=1h", "--seed=3"]
 SAMPLE = Path(__file__).parents[1] / "store" / "releases" / "0.2.0" / "night.json"
 
+RUNS = itertools.count()
+
 
 class Scripted(Work):
     """A worker whose runs take the next (outcome, symptom) of a script, and no time."""
@@ -33,8 +36,12 @@ class Scripted(Work):
 
     def _run(self, test_record, failed=None):
         outcome, symptom = self._script.pop(0) if self._script else ("valid", "")
-        trial = TrialRecord(symptoms=[symptom] if symptom else [], faults={"kill": 2}, aimed=0, events=[])
-        self.entry.runs.append(RunRecord(outcome=outcome, trial=trial, folder="run/20260101T000000"))
+        trial = TrialRecord(
+            symptoms=symptom.split("; ") if symptom else [], faults={"kill": 2}, aimed=0, events=[]
+        )
+        self.entry.runs.append(
+            RunRecord(outcome=outcome, trial=trial, folder=f"run/20260101T{next(RUNS):06}")
+        )
         if self.entry.outcome is None:
             self.entry.outcome, self.entry.summary = outcome, symptom
         return self.entry.runs[-1]
@@ -87,7 +94,16 @@ def test_failures_are_grouped_and_each_cause_is_rerun_once(script, tmp_path, cap
     assert panic.story.endswith("It repeated in 3 of 3 reruns.")
     assert "No verdict in 1 trial: the checker gave up" in printed
     assert "trial 1, rerun 3:" in printed
-    assert "Faults that took effect: 10, " in printed
+    assert "Faults that took effect: 22, " in printed
+
+
+def test_a_frequent_symptom_hides_no_other(script, tmp_path, capsys):
+    script += [LOST, VALID, VALID, VALID, ("invalid", "Lost; Gap"), LOST, LOST, ("crashed", "Panic")]
+    assert main([*HUNT, "--trials=2"]) == 1
+    assert [len(entry.runs) for entry in last(tmp_path).entries] == [4, 4]
+    [cause] = summarize(last(tmp_path)).failures
+    assert list(cause.others) == ["Gap", "Panic"]
+    assert "  also, in 1 run: Gap (store/run/" in capsys.readouterr().out
 
 
 def test_a_fault_that_never_took_effect_is_listed(capsys):

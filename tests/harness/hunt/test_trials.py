@@ -5,11 +5,14 @@ import sys
 from types import ModuleType
 
 import pytest
+from msgspec.structs import replace
 
+from splitbrain.harness.hunt.experience import Experience
 from splitbrain.harness.hunt.space import explore
 from splitbrain.harness.hunt.trials import draw
 from splitbrain.harness.night.plan import PlanError, options_of
 from splitbrain.harness.options import parsed, resolve, validate, value
+from splitbrain.harness.store.night import RunRecord, TrialRecord
 from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.nemesis import beyond
@@ -96,10 +99,50 @@ def test_faults_aim_at_the_line_that_an_operation_logs(declare):
     space = SearchSpace(moments={"vacuum": "vacuum begins"})
     declare(search_space=space, operations=("vacuum", "backup"), operate=lambda *_: None)
     explored = explore(OWN)
-    drawn = [draw(explored, seed) for seed in range(30)]
-    aimed = [trial.nemesis for trial in drawn if "--moment=log:vacuum begins" in trial.options]
+    drawn = [draw(explored, seed) for seed in range(100)]
+    aimed = [trial.nemesis.split(",") for trial in drawn if moment_of(trial).endswith(":vacuum begins")]
     assert aimed
-    assert all(nemesis.endswith(":one,maintenance:vacuum") for nemesis in aimed)
+    assert all(len(names) == 2 and "maintenance:vacuum" in names for names in aimed)
+    assert any("backup" in trial.nemesis and moment_of(trial).startswith("action") for trial in drawn)
+
+
+def moment_of(trial):
+    return value(parsed(trial.options), "moment")
+
+
+def judged(trial, *symptoms, events=()):
+    record = TrialRecord(symptoms=[*symptoms], faults={}, aimed=0, events=[*events])
+    return replace(trial, runs=[RunRecord(outcome="invalid" if symptoms else "valid", trial=record)])
+
+
+def test_a_hundred_trials_have_every_shape_of_fault():
+    space = explore([*SIMULATED, "--workload=set"])
+    drawn = [draw(space, seed) for seed in range(100)]
+    targets = {name.partition(":")[2] for trial in drawn for name in trial.nemesis.split(",")}
+    assert {"rolling", "relapse", "successive", "leader", "all", "replace", "hand-over"} <= targets
+    options = [parsed(trial.options) for trial in drawn if trial.nemesis != "none"]
+    durations = [value(one, "fault-duration") / space.fault_seconds for one in options]
+    assert min(durations) < 0.05 and max(durations) > 1
+    assert max(value(one, "rate") for one in options) >= 400
+
+
+def test_a_workload_that_keeps_failing_in_a_known_way_is_drawn_less():
+    space = explore([*SIMULATED, "--workload=set,append", "--nemesis=kill"])
+    failing = replace(draw(space, 0), workload="set")
+    wasted = Experience([judged(failing, "Lost")] * 9)
+    fruitful = Experience([judged(failing, "Lost", str(number)) for number in range(9)])
+    assert (wasted.weigh("set"), fruitful.weigh("set")) == (0.25, 1.0)
+    assert 0 < sum(draw(space, seed, "some", wasted).workload == "set" for seed in range(60)) < 20
+
+
+def test_faults_aim_at_an_event_with_the_settings_that_made_it_happen(declare):
+    declare(settings=None, search_space=SearchSpace([Setting("batch", ["1"])], events={"sync": "synced"}))
+    space = explore([*OWN, "--workload=set"])
+    experience = Experience([judged(draw(space, 0, "all"), events=["sync"])])
+    drawn = [draw(space, seed, "some", experience) for seed in range(60)]
+    aimed = [trial for trial in drawn if moment_of(trial).endswith(":synced")]
+    assert aimed
+    assert all("--setting=batch=1" in trial.options for trial in aimed)
 
 
 def test_an_optional_setting_has_the_name_that_this_version_accepts(declare):

@@ -1,0 +1,38 @@
+"""What the finished trials of a hunt mean for the next draw."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+
+from splitbrain.harness.store import FAILED
+from splitbrain.harness.store.night import EntryRecord
+
+WEIGHT_MIN = 0.25
+"""A choice that always fails may still hide another bug."""
+
+
+class Experience:
+    """Which choices keep failing with known symptoms, and which trials made an event happen."""
+
+    def __init__(self, entries: Iterable[EntryRecord] = ()) -> None:
+        self.trials_by_event: defaultdict[str, list[EntryRecord]] = defaultdict(list)
+        self._tried: Counter[str] = Counter()
+        self._wasted: Counter[str] = Counter()
+        known: set[str] = set()
+        for entry in entries:
+            for run in entry.trial_runs[:1]:
+                assert run.trial is not None
+                choices = {entry.workload, *(name.partition(":")[0] for name in entry.nemesis.split(","))}
+                self._tried.update(choices)
+                if run.outcome in FAILED:
+                    if known.issuperset(run.trial.symptoms):
+                        self._wasted.update(choices)
+                    known.update(run.trial.symptoms)
+                for event in run.trial.events:
+                    self.trials_by_event[event].append(entry)
+
+    def weigh(self, choice: str) -> float:
+        """Return the factor for a workload or a kind of fault: the share of its trials that were not wasted
+        on a known failure."""
+        return max(WEIGHT_MIN, 1 - self._wasted[choice] / (self._tried[choice] + 1))

@@ -1,0 +1,211 @@
+"""Draws the faults of a trial: their kinds, their targets, their moment and their times."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from random import Random
+
+from splitbrain.harness.faults.kinds import MAINTENANCE, MEMBERSHIP, UPGRADE, kind_of
+from splitbrain.harness.hunt.experience import Experience
+from splitbrain.harness.hunt.space import Space
+from splitbrain.harness.options import Options, parsed, value
+from splitbrain.harness.store.night import EntryRecord
+from splitbrain.nemesis.moments import ACTION, ELECTION, LOG
+from splitbrain.nemesis.sequences import ROLLING, SEQUENCES, SUCCESSIVE
+
+# These times are in units of `System.fault_seconds`, which is ample for one failover.
+_BRIEF = (0.02, 0.05, 0.1)
+"""A fault that is over before the other nodes react."""
+_LONG = (0.3, 0.4, 0.7, 1.2)
+"""A fault that causes a failover, and leaves its node far behind."""
+_QUIET = (0.1, 0.15, 0.25, 0.25, 0.4, 0.6)
+"""From the end of a fault to the next one of its kind."""
+
+_DELAYS_SECONDS = (0.0, 0.003, 0.02, 0.1, 0.5)
+"""The longest delay from a moment to its fault. Some work takes a millisecond, and some a second."""
+_KIND_COUNTS = (1, 2, 2, 2, 3, 3, 3, 4)
+_CHANGES = ("", "", ":replace", ":replace", ":restart", ":hand-over")
+_MAINTENANCE_CHANCE = 1 / 2
+_OPERATIONS_MAX = 3
+_COMPANION_CHANCE = 1 / 2
+"""How often a sequence runs beside another kind of fault."""
+
+
+@dataclass(frozen=True, slots=True)
+class Faults:
+    """The faults of one trial. Times are in units of `System.fault_seconds`."""
+
+    names: Sequence[str]
+    """The parts of `--nemesis`."""
+    duration: float
+    quiet: float
+    moment: str = ""
+    model: EntryRecord | None = None
+    """An earlier trial that made the moment come. Its workload, size, load and settings are to be reused."""
+
+    @property
+    def nemesis(self) -> str:
+        return ",".join(sorted(self.names)) or "none"
+
+
+def draw_faults(
+    space: Space, given: Options, nodes: int | None, experience: Experience, random: Random
+) -> Faults:
+    """Draw the faults for a cluster of `nodes` nodes. `given` has the user's options, which are kept."""
+    draw = _Draw(space, nodes, experience, random)
+    nemesis, moment = value(given, "nemesis"), value(given, "moment")
+    if nemesis is not None:
+        return replace(draw.add_times(nemesis.split(",")), moment=moment or "")
+    faults = draw.draw_mixture() if moment is not None else None
+    needs_faults = any(value(given, name) for name in ("interval", "fault-duration", "upgrade-to"))
+    styles: dict[Callable[[], Faults | None], int] = {
+        draw.draw_mixture: 10,
+        draw.draw_sequence: 8,
+        draw.aim_at_action: 7,
+        draw.draw_outage: 2,
+        draw.aim_at_event: 2,
+        draw.aim_at_election: 1,
+        draw.draw_nothing: 0 if needs_faults else 2,
+    }
+    while faults is None:
+        faults = random.choices([*styles], [*styles.values()])[0]()
+    upgrade = [UPGRADE.name] * (UPGRADE.name in space.kinds[nodes])
+    return replace(faults, names=[*faults.names, *upgrade], moment=moment or faults.moment)
+
+
+class _Draw:
+    """The styles of faults. A style returns None if this system, world or hunt cannot have it."""
+
+    def __init__(self, space: Space, nodes: int | None, experience: Experience, random: Random) -> None:
+        self._space = space
+        self._experience = experience
+        self._random = random
+        self._has_peers = nodes != 1
+        self._kinds = [kind for kind in space.kinds[nodes] if kind not in (MAINTENANCE.name, UPGRADE.name)]
+        self._isolating = [kind for kind in self._kinds if kind_of(kind).isolates]
+        operations = space.operations if MAINTENANCE.name in space.kinds[nodes] else ()
+        self._maintenance = [f"{MAINTENANCE.name}:{operation}" for operation in operations]
+
+    def draw_nothing(self) -> Faults:
+        return self.add_times([])
+
+    def draw_mixture(self) -> Faults:
+        """Draw a few kinds that overlap by chance."""
+        kinds = self._draw_kinds(self._kinds, self._random.choice(_KIND_COUNTS))
+        return self.add_times([*map(self._add_target, kinds), *self._draw_maintenance()])
+
+    def draw_sequence(self) -> Faults | None:
+        """Draw faults that follow each other closely (`nemesis.sequences`)."""
+        if not self._isolating:
+            return None
+        [kind] = self._draw_kinds(self._isolating, 1)
+        sequence = self._random.choice([name for name in SEQUENCES if self._has_peers or name != SUCCESSIVE])
+        names = [f"{kind}:{sequence}", *self._draw_maintenance()]
+        if self._random.random() < _COMPANION_CHANCE:
+            # A second kind that takes nodes out would seldom leave a majority.
+            others = [other for other in self._kinds if other not in self._isolating]
+            names += map(self._add_target, self._draw_kinds(others, 1))
+        return self.add_times(names, _LONG[1:] if sequence == SUCCESSIVE else _BRIEF + _LONG)
+
+    def draw_outage(self) -> Faults | None:
+        """Draw brief kills of all nodes at once."""
+        kinds = self._draw_kinds([kind for kind in self._isolating if kind_of(kind).kills], 1)
+        return self.add_times([f"{kinds[0]}:all"], _BRIEF, _QUIET[2:]) if kinds else None
+
+    def aim_at_action(self) -> Faults | None:
+        """Draw a fault that hits the node which has just begun an operator's action."""
+        actions = [*self._maintenance, *[MEMBERSHIP.name] * (MEMBERSHIP.name in self._kinds)]
+        if not actions or not self._isolating:
+            return None
+        action = self._random.choice(actions)
+        # A crash interrupts the work for good, and any other fault only delays it.
+        killing = [kind for kind in self._isolating if kind_of(kind).kills]
+        [kind] = self._draw_kinds(self._random.choice([killing or self._isolating, self._isolating]), 1)
+        line = self._space.moments.get(action.partition(":")[2])
+        moment = self._add_delay(self._random.choice([ACTION, LOG + line, LOG + line]) if line else ACTION)
+        target = "one" if self._random.random() < 3 / 4 or not kind_of(kind).kills else "all"
+        durations = _BRIEF if kind_of(kind).kills and self._random.random() < 3 / 4 else _LONG[:-1]
+        return replace(self.add_times([f"{kind}:{target}", action], durations, _QUIET[2:-1]), moment=moment)
+
+    def aim_at_event(self) -> Faults | None:
+        """Draw a fault that hits the node which has just logged an event, such as the end of a catch-up."""
+        seen = [event for event in self._space.events if event in self._experience.trials_by_event]
+        if not seen or not self._isolating:
+            return None
+        event = self._random.choice(seen)
+        model = min(
+            self._shuffle(self._experience.trials_by_event[event]), key=lambda one: len(_list_actions(one))
+        )
+        [kind] = self._draw_kinds(self._isolating, 1)
+        moment = self._add_delay(LOG + self._space.events[event])
+        if actions := _list_actions(model):
+            return replace(self.add_times([f"{kind}:one", *actions], _BRIEF), moment=moment, model=model)
+        # A node that comes back may be what logs the event, so the next fault has to be waiting by then.
+        duration = (value(parsed(model.options), "fault-duration") or 0.0) / (
+            self._space.fault_seconds or 1.0
+        )
+        duration = max(duration, _LONG[1])
+        return Faults([f"{kind}:{ROLLING}"], duration, duration / 20, moment, model)
+
+    def aim_at_election(self) -> Faults | None:
+        if not self._isolating or not self._has_peers:
+            return None
+        names = [
+            self._add_target(kind) for kind in self._draw_kinds(self._isolating, self._random.randint(1, 2))
+        ]
+        # The run stands still while a fault waits for an election, so these faults are few.
+        return replace(self.add_times(names, quiets=_QUIET[4:]), moment=self._add_delay(ELECTION))
+
+    def add_times(
+        self,
+        names: Sequence[str],
+        durations: Sequence[float] = _BRIEF * 2 + _LONG,
+        quiets: Sequence[float] = _QUIET,
+    ) -> Faults:
+        """Draw the times. The more kinds take nodes out, the longer each rests, so that the system serves."""
+        duration, quiet = self._random.choice(durations), self._random.choice(quiets)
+        isolating = sum(kind_of(name.partition(":")[0]).isolates for name in names)
+        return Faults(names, duration, quiet + duration * max(0, isolating - 1) / 2)
+
+    def _draw_kinds(self, possible: Sequence[str], count: int) -> list[str]:
+        left, drawn = list(possible), []
+        for _ in range(min(count, len(left))):
+            weights = [_weigh_kind(kind) * self._experience.weigh(kind) for kind in left]
+            drawn.append(self._random.choices(left, weights)[0])
+            left.remove(drawn[-1])
+        return drawn
+
+    def _draw_maintenance(self) -> list[str]:
+        if not self._maintenance or self._random.random() >= _MAINTENANCE_CHANCE:
+            return []
+        count = self._random.randint(1, min(len(self._maintenance), _OPERATIONS_MAX))
+        return self._random.sample(self._maintenance, count)
+
+    def _add_target(self, kind: str) -> str:
+        if kind == MEMBERSHIP.name:
+            return kind + self._random.choice(_CHANGES)
+        if kind_of(kind).isolates and self._has_peers:
+            return kind + self._random.choice(["", "", ":leader", ":one"])
+        return kind
+
+    def _add_delay(self, moment: str) -> str:
+        name, colon, text = moment.partition(":")
+        delay = self._random.choice(_DELAYS_SECONDS)
+        return f"{name}+{delay:g}{colon}{text}" if delay else moment
+
+    def _shuffle(self, entries: Sequence[EntryRecord]) -> list[EntryRecord]:
+        return self._random.sample(entries, len(entries))
+
+
+def _weigh_kind(name: str) -> int:
+    """Prefer the kinds that change which nodes take part. A power cut is a kill with a costlier disk."""
+    kind = kind_of(name)
+    if kind.isolates:
+        return 2 if kind.loses_unsynced else 4
+    return 3 if kind.operator_action else 1
+
+
+def _list_actions(entry: EntryRecord) -> list[str]:
+    """Return the operators' actions among a trial's faults."""
+    return [name for name in entry.nemesis.split(",") if name.startswith((MAINTENANCE.name, MEMBERSHIP.name))]

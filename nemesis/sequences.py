@@ -1,0 +1,106 @@
+"""Schedules in which each fault follows the last one closely, while the system still deals with that one.
+
+`kill`, `power`, `pause` and `partition` take their names as a target, as in `--nemesis=kill:rolling`:
+
+    rolling     The nodes are hit in rotation, each soon after the one before it is back. A node that has just
+                caught up therefore has to lead, and to serve a node that is further behind.
+    relapse     A node is hit and comes back. While it recovers, a brief second fault hits the same node, the
+                leader, or all nodes.
+    successive  Each leader is hit when its predecessor comes back. With `pause`, both are paused for a time,
+                and then the predecessor wakes first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import count, cycle
+from random import Random
+
+from splitbrain.harness.generator import Operation, nanoseconds
+from splitbrain.nemesis.schedule import LEAD_IN, LEADER, Timing, UnknownTarget
+
+ROLLING, RELAPSE, SUCCESSIVE = SEQUENCES = ("rolling", "relapse", "successive")
+
+POSITION = "node-"
+"""The prefix of a target that gives a node's position among the servers, counted from 1."""
+SUCCESSOR = "successor"
+"""A target of `pause`: the present leader, in addition to the paused nodes."""
+LATEST = "latest"
+"""A target of `pause`: the nodes that the last pause added."""
+
+_GAP_RANGE = 100
+"""The longest gap between two faults, divided by the shortest. Recoveries take milliseconds or seconds."""
+_RELAPSE_SHARE = 0.25
+"""The length of the second fault of a relapse, as a share of the first one's."""
+
+_Step = tuple[str | None, float]
+"""The target of a start, or None for a stop; and the seconds until the next step."""
+
+
+def is_sequence(timing: Timing) -> bool:
+    """Return whether the targets name a sequence. Raises UnknownTarget if they name more than that."""
+    named = [target for target in timing.targets if target in SEQUENCES]
+    if named and len(set(timing.targets)) > 1:
+        raise UnknownTarget(f"{named[0]} cannot be combined with other targets")
+    return bool(named)
+
+
+def schedule_sequence(kind: str, nodes: int, timing: Timing, random: Random) -> list[Operation]:
+    """Return the operations of the sequence that `timing.targets` names, up to the time limit."""
+    steps = _Steps(kind, nodes, timing, random)
+    draw = {ROLLING: steps.draw_rolling, RELAPSE: steps.draw_relapses, SUCCESSIVE: steps.draw_leaders}
+    at = min(LEAD_IN, timing.time_limit / 10)
+    schedule = []
+    for target, seconds in draw[timing.targets[0]]():
+        if at >= timing.time_limit:
+            break
+        schedule.append(Operation(f"{'start' if target else 'stop'}-{kind}", target, time=nanoseconds(at)))
+        at += seconds
+    return schedule
+
+
+class _Steps:
+    """Draws the endless steps of each sequence."""
+
+    def __init__(self, kind: str, nodes: int, timing: Timing, random: Random) -> None:
+        self._kind = kind
+        self._random = random
+        self._positions = [f"{POSITION}{number}" for number in range(1, nodes + 1)]
+        interval = timing.interval or 2 * (timing.duration or timing.fault_seconds) or timing.period
+        self._duration = timing.duration or interval / 2
+        self._quiet = interval - self._duration
+
+    def draw_rolling(self) -> Iterator[_Step]:
+        for position in cycle(self._random.sample(self._positions, len(self._positions))):
+            yield position, self._draw_length()
+            yield None, self._draw_gap()
+
+    def draw_relapses(self) -> Iterator[_Step]:
+        everyone = "one-way" if self._kind == "partition" else "all"
+        while True:
+            position = self._random.choice(self._positions)
+            yield position, self._draw_length()
+            yield None, self._draw_gap()
+            yield (
+                self._random.choice([position, position, LEADER, everyone]),
+                _RELAPSE_SHARE * self._draw_length(),
+            )
+            yield None, self._quiet
+
+    def draw_leaders(self) -> Iterator[_Step]:
+        for number in count():
+            yield LEADER, self._draw_length()
+            if self._kind == "pause" and number % 2 == 0:
+                yield SUCCESSOR, self._random.choice([0.1, 1.0]) * self._draw_length()
+                yield None, 0.0  # a stop resumes every node
+                yield LATEST, self._draw_length()
+                yield None, self._quiet
+            else:
+                yield None, self._draw_gap()
+
+    def _draw_length(self) -> float:
+        return self._random.uniform(0.5, 1.5) * self._duration
+
+    def _draw_gap(self) -> float:
+        """Draw the time from a stop to the next start, log-uniformly up to the quiet part of an interval."""
+        return float(self._quiet / _GAP_RANGE ** self._random.random())

@@ -1,0 +1,104 @@
+"""Faults that follow each other, or an operator's action, closely. The system runs in virtual time."""
+
+from itertools import pairwise
+
+import msgspec
+import pytest
+
+from splitbrain import generator as gen
+from splitbrain.harness import assembly
+from splitbrain.harness.faults.timeline import conditions, effective_faults
+from splitbrain.harness.generator import SECOND, Operation
+from splitbrain.harness.generator.simulate import simulate
+from splitbrain.harness.history import History
+from splitbrain.harness.options import parsed, resolve
+from splitbrain.harness.run.loop import run_in
+from splitbrain.harness.run.progress import Phases
+from splitbrain.nemesis import NemesisError
+from splitbrain.nemesis.moments import parse_moment
+from splitbrain.nemesis.schedule import KeepingLengths
+
+SMALL = ["--world=sim", "--nodes=3", "--rate=5", "--concurrency=3", "--seed=1"]
+
+
+def build(nemesis, *words):
+    options = parsed([*SMALL, *words])
+    return assembly.test_of(resolve.record(options, "set", nemesis)), resolve.world(options)
+
+
+def run(directory, nemesis, *words):
+    problems = run_in(*build(nemesis, *words), directory, Phases())
+    assert not problems
+    return History.read(directory / "history.jsonl")
+
+
+@pytest.mark.parametrize("kind", ["kill", "partition"])
+def test_rolling_faults_hit_the_nodes_in_rotation(tmp_path, kind):
+    faults = effective_faults(
+        run(tmp_path, f"{kind}:rolling", "--interval=2", "--fault-duration=1", "--time-limit=9")
+    )
+    hit = [str(fault.value.get("nodes") or fault.value["cut"]) for fault in faults]
+    assert len(hit) >= 5
+    assert len(set(hit[:3])) == 3
+    assert hit[3:] == hit[:-3]
+    assert all(0 < later.begin_ns - earlier.end_ns < 1.1 * SECOND for earlier, later in pairwise(faults))
+
+
+def test_a_relapse_is_brief_and_follows_the_recovery_closely(tmp_path):
+    history = run(tmp_path, "pause:relapse", "--interval=2", "--fault-duration=1", "--time-limit=12")
+    faults = effective_faults(history)
+    assert len(faults) >= 6
+    for first, second in zip(faults[::2], faults[1:-1:2], strict=False):
+        assert second.end_ns - second.begin_ns < 0.4 * SECOND < first.end_ns - first.begin_ns
+        assert first.nodes <= second.nodes or second.value["target"] == "leader"
+
+
+def test_a_paused_leader_wakes_before_its_paused_successor(tmp_path):
+    history = run(tmp_path, "pause:successive", "--interval=7", "--fault-duration=6", "--time-limit=25")
+    first, both, second = [one.paused for one in conditions(history) if one.paused][:3]
+    assert len(first) == len(second) == 1
+    assert first != second
+    assert both == first | second
+
+
+def test_a_fault_follows_an_action_on_its_node_within_the_delay(tmp_path):
+    words = ["--moment=action+0.2", "--interval=2", "--fault-duration=0.5", "--time-limit=12"]
+    faults = effective_faults(run(tmp_path, "maintenance,pause:one", *words))
+    pairs = [(action, fault) for action, fault in pairwise(faults) if fault.kind == "pause"]
+    assert len(pairs) >= 2
+    for action, fault in pairs:
+        assert action.kind == "maintenance"
+        assert fault.nodes <= action.nodes
+        assert 0 < fault.begin_ns - action.begin_ns <= 0.21 * SECOND
+        assert fault.end_ns - fault.begin_ns >= 0.2 * SECOND
+
+
+def test_a_fault_that_starts_late_keeps_its_length():
+    times = {2: "start-kill", 3: "stop-kill", 4: "start-kill", 6: "stop-kill"}
+    schedule = gen.lift([Operation(f, time=at * SECOND) for at, f in times.items()])
+
+    def complete(begun):
+        return msgspec.structs.replace(begun, time=begun.time + 3 * SECOND)
+
+    events = simulate(gen.nemesis(KeepingLengths(schedule)), complete)
+    assert [event.time // SECOND for event in events] == [2, 5, 6, 9, 9, 12, 14, 17]
+
+
+def test_a_moment_may_have_a_delay():
+    assert parse_moment("log+0.05:a+1:b") == ("log:a+1:b", 0.05)
+    assert parse_moment("log:a+1") == ("log:a+1", 0.0)
+    for wrong in ("log+:a", "log+1", "action+-1", "action:a", "election+nan"):
+        with pytest.raises(NemesisError, match="no moment"):
+            parse_moment(wrong)
+
+
+@pytest.mark.parametrize(
+    ("nemesis", "words", "message"),
+    [
+        ("kill:rolling,kill:leader", [], "rolling cannot be combined"),
+        ("kill", ["--moment=action"], "needs an operator's action"),
+    ],
+)
+def test_a_contradiction_is_refused(nemesis, words, message):
+    with pytest.raises(NemesisError, match=message):
+        build(nemesis, *words)
