@@ -31,6 +31,7 @@ ENVIRONMENT = {
             "-XX:TieredStopAtLevel=1",
             "-XX:-UsePerfData",
             "-Xmx256m",
+            "-Djavax.net.ssl.trustStore=NONE",  # parsing the public certificates takes a quarter of a start
             "-Dorg.slf4j.simpleLogger.showDateTime=true",
             "-Dorg.slf4j.simpleLogger.showShortLogName=true",
             "-Dzookeeper.jmx.log4j.disable=true",

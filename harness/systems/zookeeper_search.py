@@ -39,6 +39,7 @@ SEARCH_SPACE = SearchSpace(
         "a follower caught up from the leader's log": "Getting a diff from the leader",
         "a leader read its log from disk for a follower": "Use txnlog and committedLog",
         "a follower installed the leader's snapshot": "Getting a snapshot from leader",
+        "a follower reached the end of its catch-up": "Learner received NEWLEADER message",
         "a follower truncated its log": "Truncating log to get in sync",
         "the ensemble was reconfigured": "Incremental reconfig",
     },
