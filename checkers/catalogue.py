@@ -1,15 +1,24 @@
-"""Checkers that judge a bare history, by name: those that are no model of linearizability.
+"""The checkers that `splitbrain check --model=NAME` knows, apart from the models of linearizability.
 
-`splitbrain check --model=NAME` knows them beside the models in `checkers.linearizability.models`. What
-follows the name after a colon is its argument: `bank:100` (the total), `long-fork:3` (keys of a group),
-`list-append:snapshot-isolation` (the consistency models that are promised, several by comma),
-`delivery:at-least-once,producer` (what is promised of each element, and of several), `unique-ids:increasing`,
-`locks:fencing` or `locks:15` (how many seconds a lease lasts), `sessions:monotonic-reads,causal` (the
-guarantees), `servers:one-sequence` (versions number the writes to all keys together), `staleness:0.5`,
-`consistent-prefix:0.5`, `watch:1,10`, `gossip:10,20,30` and `rumours:2` (seconds: the bound; wake and settle,
-with `,stale` if answers may be; detect, converge and, if it is to be judged, remember; spread),
-`discovery:20` (seconds without a change), `indexes:stale` and `revisions:stale` (if answers may be),
-`coordinates:0.2,0.5` (median and 95th percentile).
+A checker's argument follows its name after a colon:
+
+    bank:100                            the total of all accounts
+    long-fork:3                         the number of keys in a group
+    list-append:snapshot-isolation      the promised consistency models, separated by commas
+    delivery:at-least-once,producer     the promised delivery, and the promised order
+    unique-ids:increasing               IDs must increase in real time
+    locks:fencing, locks:15             locks have fencing tokens, or leases of so many seconds
+    sessions:monotonic-reads,causal     the promised session guarantees
+    servers:one-sequence                versions number the writes to all keys together
+    staleness:0.5                       the bound on staleness in seconds; the same for consistent-prefix
+    watch:1,10                          the seconds to wake and to settle; add `,stale` if reads may be stale
+    revisions:stale,dense               reads may be stale; revisions have no gaps
+    leases:15                           the seconds within which an expired lease's keys must be deleted
+    gossip:10,20,30                     the seconds to detect, to converge and (optional) to remember
+    rumours:2                           the seconds within which an event reaches every node
+    discovery:20                        the seconds without a change after which results must be exact
+    indexes:stale                       responses may be stale
+    coordinates:0.2,0.5                 the bounds on the median and the 95th percentile of the error
 """
 
 from __future__ import annotations
@@ -40,6 +49,8 @@ NAMES = (
     "consistent-prefix",
     "watch",
     "revisions",
+    "leases",
+    "permissions",
     "gossip",
     "rumours",
     "discovery",
@@ -133,7 +144,19 @@ def checker_named(name: str, elle_command: str | None = None, initial: Any = Non
         case "revisions":
             from splitbrain.checkers.versions.revisions import Revisions
 
-            return Revisions(fresh=not _one_of(argument, "stale"))
+            words = argument.split(",")
+            if not set(words) <= {"", "stale", "dense"}:
+                raise ValueError(f"what follows the colon may only be 'stale' and 'dense', not {argument!r}")
+            return Revisions(fresh="stale" not in words, dense="dense" in words)
+        case "leases":
+            from splitbrain.checkers.leases import Leases
+
+            return Leases(_numbers(argument, "SECONDS")[0] if argument else None)
+        case "permissions":
+            from splitbrain.checkers.permissions import Permissions
+
+            _one_of(argument)
+            return Permissions()
         case "gossip":
             from splitbrain.checkers.membership.gossip import Gossip
 

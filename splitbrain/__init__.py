@@ -1,10 +1,13 @@
-"""What authors of adapters, workloads and checkers import: `from splitbrain import System, Refused, ...`.
+"""The public API for authors of adapters, workloads and checkers: `from splitbrain import System, Refused`.
 
-Beside these names, the checkers are there to be used, each from its own module
-(`splitbrain.checkers.set_full`), and the strategies for Hypothesis
-(`splitbrain.harness.simulation.strategies`). All else may change.
+- An adapter subclasses `System` and declares a `Promise` for each workload. It starts its nodes on a
+  `Cluster`. `Maintainable`, `Reconfigurable`, `Replicated` and `SearchSpace` give faults more to work with.
+- A client implements `KV` or another client protocol, and raises `Refused` or `Indeterminate`.
+- A workload subclasses `Workload`, and draws each `Operation` from a `generator`.
+- A `Checker` reads a `History` and returns a `Verdict`.
 
-The folders that are at the top of the repository have in this one the names by which they are installed.
+The checkers' modules (such as `splitbrain.checkers.set_full`) and the Hypothesis strategies
+(`splitbrain.harness.simulation.strategies`) are public, too. Everything else may change between releases.
 
 PYTEST_DONT_REWRITE: without this word, pytest warns if the package was imported before pytest started.
 """
@@ -21,7 +24,7 @@ _finder.install()
 __version__ = "0.2.0"
 
 ROOT = Path(__file__).resolve().parents[1]
-"""What has to be on the path of a process that is to import this package."""
+"""The directory that must be on `sys.path` for a process to import this package."""
 
 __all__ = (
     "IMPOSSIBLE",
@@ -37,31 +40,37 @@ __all__ = (
     "Discovering",
     "Echoing",
     "Electing",
+    "Events",
     "Evidence",
     "Exemption",
     "History",
     "HttpClient",
     "Indeterminate",
     "Interactive",
+    "Leases",
     "Locating",
     "Locking",
     "Maintainable",
     "Model",
     "Nemesis",
     "Numbering",
+    "OneShotTransactions",
     "Op",
     "Operated",
     "Operation",
     "Options",
+    "Permissions",
     "Proconsul",
     "Promise",
     "Queueing",
+    "Ranges",
     "Reconfigurable",
     "Refused",
     "Renamable",
     "Replicated",
     "Revisioned",
     "SearchSpace",
+    "Semaphores",
     "Setting",
     "SetupError",
     "Sharing",
@@ -70,6 +79,7 @@ __all__ = (
     "System",
     "Test",
     "Transactional",
+    "UniqueIds",
     "Verdict",
     "Versioned",
     "Watching",
@@ -107,17 +117,24 @@ if TYPE_CHECKING:
         Discovering,
         Echoing,
         Electing,
+        Events,
         Indeterminate,
         Interactive,
+        Leases,
         Locating,
         Locking,
         Numbering,
+        OneShotTransactions,
+        Permissions,
         Queueing,
+        Ranges,
         Refused,
         Revisioned,
+        Semaphores,
         Sharing,
         Streaming,
         Transactional,
+        UniqueIds,
         Watching,
         Whole,
     )
@@ -158,7 +175,7 @@ else:
     }
 
     def __getattr__(name):
-        """Loads what is asked for, and no more: a client on a host has neither NumPy nor the checkers."""
+        """Import a public name on first use: a client on a remote host has neither NumPy nor the checkers."""
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         place = next(

@@ -28,6 +28,8 @@ def registry() -> Mapping[str, str]:
         "revisions": "splitbrain.workloads.revisions:Revisions",
         "stream": "splitbrain.workloads.stream:Stream",
         "inserts": "splitbrain.workloads.inserts:Inserts",
+        "leases": "splitbrain.workloads.leases:Leases",
+        "permissions": "splitbrain.workloads.permissions:Permissions",
         "stack": "splitbrain.workloads.data_types:Stack",
         "priority-queue": "splitbrain.workloads.data_types:PriorityQueue",
         "log": "splitbrain.workloads.data_types:Log",

@@ -17,9 +17,9 @@ from splitbrain.harness.systems.clients import (
     Disconnected,
     Indeterminate,
     Interactive,
+    OneShotTransactions,
     Refused,
     Transactional,
-    Whole,
 )
 from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster, SetupError
@@ -63,7 +63,7 @@ class Sent:
     """Transactions that the client sends as a whole. What to write cannot depend on what was read."""
 
     def __init__(self, client: Any) -> None:
-        self._client: Whole = client
+        self._client: OneShotTransactions = client
         self.perform, self.close = client.perform, client.close
 
     async def read(self, keys: Sequence[str]) -> Mapping[str, Any]:

@@ -11,7 +11,7 @@ from typing import Any
 from splitbrain.checkers.unique_ids import UniqueIds
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import Operation, Source
-from splitbrain.harness.systems.clients import Numbering
+from splitbrain.harness.systems import clients
 from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster
 from splitbrain.workloads._checkers import common_checkers
@@ -45,7 +45,7 @@ class IdClient:
     """Implements `harness.run.interpreter.Client`."""
 
     def __init__(self, client: Any) -> None:
-        self._client: Numbering = client
+        self._client: clients.UniqueIds = client
         self.close = client.close
 
     async def invoke(self, operation: Operation) -> Any:

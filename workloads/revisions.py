@@ -1,8 +1,12 @@
 """Event streams with revisions: half of the clients write, read and compact, and the other half watch.
 
-A write puts or deletes one key, or several at once. A watch covers a key or a prefix. It starts at the
-present, in the past, in the future, at the edge of the compacted history, or where the thread's last watch
-ended. Some watchers are slow, and some ask for progress notifications.
+A write puts or deletes one key, several at once, or all with a prefix. A read is of the present or of a past
+revision, and may have a limit. A watch covers a key or a prefix. It starts at the present, in the past, in
+the future, at the edge of the compacted history, or where the thread's last watch ended. Some watchers are
+slow, and some request progress notifications.
+
+The mix of these features is drawn again every few seconds. Some runs write steadily. The others write in
+bursts, each followed by a compaction and a pause, because further writes can repair what a crash has damaged.
 
 `checkers.versions.revisions` describes the operations.
 """
@@ -21,7 +25,7 @@ from splitbrain.checkers.versions.revisions import Revisions as RevisionsChecker
 from splitbrain.harness import generator as gen
 from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
 from splitbrain.harness.history import Op
-from splitbrain.harness.systems.clients import NOT_SENT, Refused, Revisioned
+from splitbrain.harness.systems.clients import NOT_SENT, Ranges, Refused, Revisioned
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Adopted, Cluster, SetupError
 from splitbrain.workloads._checkers import common_checkers
@@ -32,12 +36,22 @@ ROOT = "rev/"
 PREFIXES = (ROOT, f"{ROOT}a/", f"{ROOT}b/")
 KEYS = tuple(f"{prefix}{number}" for prefix in PREFIXES[1:] for number in range(4))
 
-SHARES = {"write": 0.75, "read": 0.1, "read past": 0.13, "compact": 0.02}
-DELETE_SHARE = 0.35
-KEYS_PER_WRITE = {1: 0.7, 2: 0.2, 4: 0.1}
+EPOCH_SECONDS = 3.0
+"""How long one mix of features lasts."""
+SHARES = {"write": 0.7, "clear": 0.04, "read": 0.12, "read past": 0.12, "compact": 0.02}
+DELETE_SHARES = (0.1, 0.35, 0.6)
+KEYS_PER_WRITE = {1: 0.7, 2: 0.2, 4: 0.05, 8: 0.05}
+LIMIT_SHARE = 0.25
+BURSTY_SHARE = 0.4
+"""The share of runs that write in bursts."""
+WRITES_PER_BURST = (1, 2, 2, 4, 4, 8, 30)
+SETTLE_SECONDS = 0.03
+"""The time from a burst's last write to its compaction, in which the newest revision becomes known."""
+QUIET_SECONDS = (0.15, 0.7)
+"""The shortest and longest pause after a burst."""
 STARTS = {"resume": 0.3, "present": 0.15, "past": 0.2, "edge": 0.2, "future": 0.15}
-FUTURE_MAX = 50
-"""Revisions by which a watch starts ahead of the store, at most."""
+FUTURE_MAX = (5, 50, 50, 5000)
+"""A watch starts ahead of the store by up to one of these numbers of revisions."""
 POLLS_PER_WATCH = {3: 0.6, 15: 0.35, 150: 0.05}
 SLOW_SHARE = 0.1
 PAUSE_SECONDS_MAX = 0.3
@@ -60,7 +74,13 @@ class Revisions(Workload):
     models = SINGLE_KEYS
 
     def generator(self, test: Test) -> Source:
-        return Operations((Watcher(),) * test.concurrency)
+        random = test.random("revisions")
+        return Operations(
+            (Watcher(),) * test.concurrency,
+            mixes=tuple(_draw_mix(random) for _ in range(int(test.time_limit / EPOCH_SECONDS) + 1)),
+            burst=Burst(WRITES_PER_BURST[-1]) if random.random() < BURSTY_SHARE else None,
+            rotates=test.concurrency < 2 * len(test.nodes),
+        )
 
     def final_generator(self, test: Test) -> Source:
         return once_settled(test, gen.until_ok(gen.repeat(self.probe())))
@@ -81,7 +101,8 @@ class Revisions(Workload):
         return RevisionsClient(await test.kv(cluster, node, *methods))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        return RevisionsChecker(fresh=has_fresh_reads(test)), *common_checkers(test)
+        is_dense = getattr(test.system, "has_dense_revisions", False)
+        return RevisionsChecker(fresh=has_fresh_reads(test), dense=is_dense), *common_checkers(test)
 
 
 class RevisionsClient:
@@ -89,6 +110,7 @@ class RevisionsClient:
 
     def __init__(self, client: Any) -> None:
         self._client: Revisioned = client
+        self._ranges: Ranges | None = client if hasattr(client, "read_page") else None
         self._is_watching = False
         self.close = client.close
 
@@ -96,11 +118,13 @@ class RevisionsClient:
         key, value = str(operation.key), operation.value
         match operation.f:
             case "write":
-                revision, changed = await self._client.change(value)
+                if operation.key is not None and self._ranges is not None:
+                    revision, changed = await self._ranges.delete_prefix(key)
+                else:
+                    revision, changed = await self._client.change(value)
                 return {"revision": revision, "changed": list(changed)}
             case "read":
-                revision, items = await self._client.read_at(key, value)
-                return {"revision": revision, "items": {name: list(item) for name, item in items.items()}}
+                return await self._read(key, value)
             case "compact":
                 await self._client.compact(value)
                 return value
@@ -112,6 +136,18 @@ class RevisionsClient:
             case "poll":
                 return await self._poll(value["pause"], asks_progress=value["progress"])
         raise ValueError(f"no such operation on a store with revisions: {operation.f}")
+
+    async def _read(self, prefix: str, argument: Any) -> dict[str, Any]:
+        counted = {}
+        if not isinstance(argument, Mapping):
+            revision, items = await self._client.read_at(prefix, argument)
+        elif self._ranges is not None:
+            page = await self._ranges.read_page(prefix, argument["revision"], argument["limit"])
+            revision, items, counted["count"] = page
+        else:
+            revision, items = await self._client.read_at(prefix, argument["revision"])
+            items = dict(sorted(items.items())[: argument["limit"]])
+        return {"revision": revision, "items": {key: list(item) for key, item in items.items()}, **counted}
 
     async def _poll(self, pause: float, *, asks_progress: bool) -> list[Mapping[str, Any]]:
         if not self._is_watching:
@@ -140,14 +176,35 @@ class Watcher(msgspec.Struct, frozen=True):
     progress_share: float = 0.0
 
 
+class Mix(msgspec.Struct, frozen=True):
+    """The features of one epoch. Leaving some out exposes bugs that they would hide."""
+
+    shares: Mapping[str, float] = msgspec.field(default_factory=lambda: SHARES)
+    delete_share: float = DELETE_SHARES[1]
+
+
+class Burst(msgspec.Struct, frozen=True):
+    """The state of a run that writes in bursts. Times are in nanoseconds since the run began."""
+
+    writes_left: int
+    compact_at: int | None = None
+    quiet_until: int = 0
+
+
 class Operations(msgspec.Struct, frozen=True):
-    """Watches by the upper half of the threads, all else by the lower half. Never ends."""
+    """An endless generator in which half of the threads watch, and the others do all else."""
 
     watchers: tuple[Watcher, ...]
     """By thread."""
+    mixes: tuple[Mix, ...] = (Mix(),)
+    """By epoch, repeating."""
+    burst: Burst | None = None
+    """None if the run writes steadily."""
+    rotates: bool = False
+    """Whether threads change roles with each epoch, because a node has too few to fill both."""
     writes: int = 0
     latest: int = 1
-    """The revision of the write that was acknowledged last."""
+    """The revision in the last response to a write or read."""
     oldest: int = 1
     """The revision of the compaction that was acknowledged last."""
 
@@ -155,18 +212,20 @@ class Operations(msgspec.Struct, frozen=True):
         process = context.some_free_process()
         if not isinstance(process, int):
             return PENDING
-        thread = process % context.concurrency
-        if 2 * thread < context.concurrency:
-            operation, following = self._use_store(context.random), replace(self, writes=self.writes + 1)
+        thread, epoch = process % context.concurrency, context.time // gen.nanoseconds(EPOCH_SECONDS)
+        place = (thread + epoch * self.rotates) % context.concurrency
+        if 2 * place < context.concurrency:
+            operation, burst = self._use_store(context, self.mixes[epoch % len(self.mixes)])
+            following = replace(self, writes=self.writes + 1, burst=burst)
         else:
             operation, watcher = self._use_watch(context.random, self.watchers[thread])
-            following = self._with(thread, watcher)
+            following = self._with_watcher(thread, watcher)
         return Operation(operation.f, operation.value, operation.key, process, context.time), following
 
     def update(self, context: Context, event: Op) -> Generator:
         if event.type == "invoke" or not isinstance(event.process, int):
             return self
-        if event.type == "ok" and event.f == "write":
+        if event.type == "ok" and event.f in ("write", "read"):
             return replace(self, latest=event.value["revision"])
         if event.type == "ok" and event.f == "compact":
             return replace(self, oldest=event.value)
@@ -174,24 +233,44 @@ class Operations(msgspec.Struct, frozen=True):
         is_late = event.type != "info" and not context.is_free(event.process)
         if event.f not in ("watch", "poll") or is_late or thread >= len(self.watchers):
             return self
-        return self._with(thread, _advance(self.watchers[thread], event))
+        return self._with_watcher(thread, _advance(self.watchers[thread], event))
 
-    def _with(self, thread: int, watcher: Watcher) -> Operations:
+    def _with_watcher(self, thread: int, watcher: Watcher) -> Operations:
         return replace(self, watchers=(*self.watchers[:thread], watcher, *self.watchers[thread + 1 :]))
 
-    def _use_store(self, random: Random) -> Operation:
-        match _draw(random, SHARES):
+    def _use_store(self, context: Context, mix: Mix) -> tuple[Operation, Burst | None]:
+        """Return the next write, read or compaction, and the state of the bursts after it."""
+        random, burst, now = context.random, self.burst, context.time
+        if burst is not None and burst.compact_at is not None and now >= burst.compact_at:
+            return Operation("compact", self.latest), replace(burst, compact_at=None)
+        if burst is not None and now < burst.quiet_until:
+            return self._draw_operation(random, random.choice(("read", "read past")), mix), burst
+        operation = self._draw_operation(random, _draw(random, mix.shares), mix)
+        if burst is None or operation.f != "write":
+            return operation, burst
+        if burst.writes_left > 1:
+            return operation, replace(burst, writes_left=burst.writes_left - 1)
+        compact_at = now + gen.nanoseconds(SETTLE_SECONDS) if "compact" in mix.shares else None
+        quiet_until = now + gen.nanoseconds(random.uniform(*QUIET_SECONDS))
+        return operation, Burst(random.choice(WRITES_PER_BURST), compact_at, quiet_until)
+
+    def _draw_operation(self, random: Random, kind: str, mix: Mix) -> Operation:
+        prefix = random.choice(PREFIXES)
+        match kind:
             case "write":
                 keys = random.sample(KEYS, _draw(random, KEYS_PER_WRITE))
-                values = {key: None if random.random() < DELETE_SHARE else self.writes for key in keys}
+                values = {key: None if random.random() < mix.delete_share else self.writes for key in keys}
                 return Operation("write", values)
-            case "read":
-                return Operation("read", None, random.choice(PREFIXES))
-            case "read past":
-                revision = self._draw_edge(random) if random.random() < 0.2 else self._draw_past(random)
-                return Operation("read", revision, random.choice(PREFIXES))
-            case _:
+            case "clear":  # its value lists the keys, so that it is an ordinary write to the checker
+                return Operation("write", {key: None for key in KEYS if key.startswith(prefix)}, prefix)
+            case "compact":
                 return Operation("compact", random.choice((self.latest, self._draw_past(random))))
+        revision = None
+        if kind == "read past":
+            revision = self._draw_edge(random) if random.random() < 0.2 else self._draw_past(random)
+        if random.random() < LIMIT_SHARE:
+            return Operation("read", {"revision": revision, "limit": random.randint(1, 4)}, prefix)
+        return Operation("read", revision, prefix)
 
     def _use_watch(self, random: Random, watcher: Watcher) -> tuple[Operation, Watcher]:
         if watcher.polls_left:
@@ -203,14 +282,17 @@ class Operations(msgspec.Struct, frozen=True):
         start: int | None = None
         match _draw(random, STARTS):
             case "resume":
-                key, is_prefix, start = watcher.key, watcher.is_prefix, watcher.position
+                key, is_prefix = watcher.key, watcher.is_prefix
+                start = watcher.position and min(watcher.position, self.latest + 1)
             case "past":
                 start = self._draw_past(random)
             case "edge":
                 start = self._draw_edge(random)
             case "future":
-                start = self.latest + random.randint(1, FUTURE_MAX)
+                start = self.latest + random.randint(1, random.choice(FUTURE_MAX))
         polls, is_slow = _draw(random, POLLS_PER_WATCH), random.random() < SLOW_SHARE
+        if start is not None and start > self.latest + 1:
+            polls = max(polls, _draw(random, POLLS_PER_WATCH))  # it has to wait for its first event
         watcher = Watcher(key, is_prefix, start, polls, is_slow, random.choice(PROGRESS_SHARES))
         return Operation("watch", {"prefix": is_prefix, "start": start}, key), watcher
 
@@ -219,6 +301,12 @@ class Operations(msgspec.Struct, frozen=True):
 
     def _draw_edge(self, random: Random) -> int:
         return max(1, self.oldest + random.choice((-1, 0, 0, 1)))
+
+
+def _draw_mix(random: Random) -> Mix:
+    optional = ("clear", "read past", "compact")
+    shares = {kind: share for kind, share in SHARES.items() if kind not in optional or random.random() < 0.75}
+    return Mix(shares, random.choice(DELETE_SHARES))
 
 
 def _advance(watcher: Watcher, event: Op) -> Watcher:

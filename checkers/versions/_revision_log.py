@@ -10,33 +10,14 @@ from operator import attrgetter
 from typing import Any, NamedTuple
 
 import msgspec
+from msgspec.structs import astuple
 
+from splitbrain.checkers._common.calls import Anomaly, Call, locate_errors
 from splitbrain.checkers._common.describe import value_text
-from splitbrain.harness.history import History, Op
+from splitbrain.harness.history import History
 
 Value = int | str | None
 """None stands for a deleted key."""
-
-
-class Call(NamedTuple):
-    """An operation that succeeded or, without `ended`, whose outcome is unknown."""
-
-    begun: Op
-    ended: Op | None
-
-    def __str__(self) -> str:
-        node = f" on {self.begun.node}" if self.begun.node else ""
-        return f"the {self.begun.f} of process {self.begun.process}{node} at {self.begun.time / 1e9:.3f} s"
-
-    @property
-    def last_index(self) -> int:
-        return (self.ended or self.begun).index
-
-
-class Anomaly(NamedTuple):
-    kind: str
-    text: str
-    calls: tuple[Call, ...]
 
 
 class Change(NamedTuple):
@@ -81,6 +62,13 @@ class Read(NamedTuple):
     revision: int
     """The store's, when it served the read."""
     items: dict[str, Change]
+    limit: int | None = None
+    total: int | None = None
+    """For a read with a limit, the number of keys that the store counted."""
+
+    def covers(self, key: str) -> bool:
+        """Return whether the read shows this selected key if it exists, given the limit."""
+        return self.limit is None or len(self.items) < self.limit or key <= max(self.items, default="")
 
 
 class Notification(NamedTuple):
@@ -111,6 +99,19 @@ class _WriteResult(msgspec.Struct):
 class _ReadResult(msgspec.Struct):
     revision: int
     items: dict[str, tuple[Value, int]]
+    count: int | None = None
+
+
+class _PageArgument(msgspec.Struct):
+    revision: int | None
+    limit: int
+
+
+class _Event(msgspec.Struct, array_like=True):
+    revision: int
+    key: str
+    value: Value
+    previous: tuple[Value, int] | None = None
 
 
 class _WatchArgument(msgspec.Struct):
@@ -119,7 +120,7 @@ class _WatchArgument(msgspec.Struct):
 
 
 class _Polled(msgspec.Struct, forbid_unknown_fields=True):
-    events: list[tuple[int, str, Value]] = []
+    events: list[_Event] = []
     progress: int | None = None
     oldest: int | None = None
 
@@ -131,17 +132,16 @@ class Calls:
         self.writes: list[Write] = []
         self.reads: list[Read] = []
         self.watches: list[Watch] = []
+        self.previous: list[Read] = []
+        """The values that events replaced, each as a read of one key at the revision before its event."""
         self._open: dict[int | str, Watch] = {}
         self.puts: dict[tuple[str, Value], Write] = {}
         for begun, ended in history.pairs():
-            try:
+            with locate_errors(history, begun):
                 if ended is not None and ended.type == "ok":
                     self._add(Call(begun, ended), ended.value)
                 elif begun.f == "write" and (ended is None or ended.type == "info"):
                     self._add_write(Call(begun, None))
-            except (ValueError, msgspec.ValidationError) as error:
-                place = f"{history.source}:{history.line(begun.index)}"
-                raise ValueError(f"{place}: this {begun.f} cannot be checked: {error}") from error
 
     def _add(self, call: Call, result: Any) -> None:
         begun = call.begun
@@ -153,12 +153,15 @@ class Calls:
                 write.revision = written.revision
                 write.changed = [k for k, v in write.values.items() if v is not None or k in written.changed]
             case "read":
-                at, read = msgspec.convert(begun.value, int | None), msgspec.convert(result, _ReadResult)
+                asked_for = msgspec.convert(begun.value, int | _PageArgument | None)
+                at, limit = astuple(asked_for) if isinstance(asked_for, _PageArgument) else (asked_for, None)
+                read = msgspec.convert(result, _ReadResult)
                 items = {
                     key: Change(version, key, value, call) for key, (value, version) in read.items.items()
                 }
                 selection = Selection(msgspec.convert(begun.key, str), is_prefix=True)
-                self.reads.append(Read(call, selection, at or read.revision, read.revision, items))
+                at = at or read.revision
+                self.reads.append(Read(call, selection, at, read.revision, items, limit, read.count))
             case "watch":
                 asked = msgspec.convert(begun.value, _WatchArgument)
                 selection = Selection(msgspec.convert(begun.key, str), asked.prefix)
@@ -169,9 +172,17 @@ class Calls:
                 if begun.process not in self._open:
                     raise ValueError("its process has no watch")
                 for polled in msgspec.convert(result, list[_Polled]):
-                    events = [Change(*event, call) for event in polled.events]
+                    events = [self._add_event(event, call) for event in polled.events]
                     notification = Notification(call, events, polled.progress, polled.oldest)
                     self._open[begun.process].notifications.append(notification)
+
+    def _add_event(self, event: _Event, call: Call) -> Change:
+        if event.previous is not None:
+            value, version = event.previous
+            items = {event.key: Change(version, event.key, value, call)}
+            selection = Selection(event.key, is_prefix=False)
+            self.previous.append(Read(call, selection, event.revision - 1, event.revision, items))
+        return Change(event.revision, event.key, event.value, call)
 
     def _add_write(self, call: Call) -> Write:
         write = Write(call, msgspec.convert(call.begun.value, dict[str, Value]))
@@ -206,7 +217,8 @@ class Log:
             elif write.changed and write.revision is not None:
                 self._place(write, write.revision, write.call)
         self._acknowledged = sorted(self._owners)
-        shown = [*calls.events(), *(item for read in calls.reads for item in read.items.values())]
+        reads = [*calls.reads, *calls.previous]
+        shown = [*calls.events(), *(item for read in reads for item in read.items.values())]
         # Puts come first: their values identify the writes of unknown outcome.
         for change in sorted(shown, key=lambda one: (one.value is None, one.witness.last_index)):
             if change.value is None:
@@ -218,6 +230,30 @@ class Log:
         for change in self._ordered:
             self._by_key[change.key].append(change)
         self._selected: dict[Selection, list[Change]] = {}
+        self.unplaced = [write for write in calls.writes if write.revision is None]
+        """The writes of unknown outcome whose revision no operation shows, in the order of invocation."""
+        self._first_unplaced_put: dict[str, int] = {}
+        for write in self.unplaced:
+            for key in (key for key, value in write.values.items() if value is not None):
+                self._first_unplaced_put.setdefault(key, write.call.begun.index)
+
+    def placed(self) -> list[tuple[int, Call]]:
+        """Return each revision whose write is known, with an operation that shows it, in order."""
+        witnesses = {one.revision: one.witness for one in self._ordered if one.revision in self._owners}
+        return list(witnesses.items())
+
+    def count_bounds(self, read: Read) -> tuple[int, int]:
+        """Return how many of the read's keys existed at its revision, at least and at most."""
+        certain, possible = 0, set[str]()
+        for key in self.keys(read.selection):
+            last = self.last_change(key, read.at)
+            if last is not None and last.value is not None:
+                possible.add(key)
+                certain += not self.may_be_deleted(last, read.at, read.call)
+        for key, index in self._first_unplaced_put.items():
+            if read.selection.has(key) and index < read.call.last_index:
+                possible.add(key)
+        return certain, len(possible)
 
     def keys(self, selection: Selection) -> list[str]:
         return [key for key in self._by_key if selection.has(key)]
@@ -266,7 +302,10 @@ class Log:
         elif write.revision != change.revision:
             first = self._changes.get((write.revision, change.key), change).witness
             text = f"{write.call} has revision {write.revision}, but {witness} shows {change}"
-            self.anomalies.append(Anomaly("inconsistent revision", text, (write.call, first, witness)))
+            # If one node shows both revisions, the nodes do not merely number their writes differently.
+            is_repeated = change.revision > write.revision and first.shares_node(witness)
+            kind = "repeated write" if is_repeated else "inconsistent revision"
+            self.anomalies.append(Anomaly(kind, text, (write.call, first, witness)))
 
     def _add_delete(self, change: Change) -> None:
         owner = self._owners.get(change.revision)

@@ -4,19 +4,22 @@ Operations
     write   {key: value, or None to delete} -> {"revision": R, "changed": [key, ...]}; values are unique
     read    of a prefix (the operation's key), at a revision or None
             -> {"revision": the store's, "items": {key: [value, revision of its put]}}
+            or with a limit, {"revision": revision or None, "limit": N} -> the same, and "count": all keys
     watch   of a key, {"prefix": bool, "start": revision or None} -> the store's revision; it replaces the
             process's previous watch
     poll    -> the watch's next notifications, each {"events": [[revision, key, value or None], ...]},
-            {"progress": revision} or, if compaction ended the watch, {"oldest": revision}
+            {"progress": revision} or, if compaction ended the watch, {"oldest": revision}; an event may end
+            with the put that it replaced, [value, revision]
 Verifies
     that each write has one revision of its own, that revisions never decrease in real time, and that a read
     returns the state at its revision. A watch delivers the changes of its keys from its start on: in order,
     once each, without a gap, and each revision in one notification. A progress notification follows all
-    events up to its revision. Compaction ends a watch only if it discarded a revision that the watch needs.
+    events up to its revision, and is not from before the watch's start. Compaction ends a watch only if it
+    discarded a revision that the watch needs. With `dense`, every revision belongs to a write of the history.
     Keys must be empty at first.
 Does not verify
-    that events arrive in time, or at all after a watch's last notification; that revisions are dense; that a
-    refused read was of a compacted revision.
+    that events arrive in time, or at all after a watch's last notification; that an event has the put that it
+    replaced; that a refused read was of a compacted revision.
 Crashed operations
     A crashed write may have happened. Its changes count once a read or an event shows them.
 Algorithm and source
@@ -30,16 +33,25 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
-from itertools import accumulate
+from itertools import accumulate, pairwise
 
 from splitbrain.checkers._common import describe
-from splitbrain.checkers.versions._revision_log import Anomaly, Call, Calls, Change, Log, Read, Watch
+from splitbrain.checkers._common.calls import Anomaly, Call, first_of_each_kind
+from splitbrain.checkers.versions._revision_log import Calls, Change, Log, Read, Watch
 from splitbrain.harness.history import History
-from splitbrain.harness.verdict import Evidence, Validity, Verdict
+from splitbrain.harness.verdict import Validity, Verdict
 
 _STALE_READ = "stale read"
+_DECREASING = "decreasing revision"
+_RANKS = {
+    **dict.fromkeys(("unrequested event", "duplicate event", "reordered event", "missed event"), 1),
+    **dict.fromkeys(("split revision", "partial revision", "needless cancellation"), 1),
+    "early progress": 2,
+    "unrequested progress": 3,
+}
+"""The order of the evidence. A fault of the store (rank 0) can cause those of its watches, so it is first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +60,8 @@ class Revisions:
 
     fresh: bool = True
     """Whether a read must be as new as all that preceded it. If not, a stale read is `allowed`."""
+    dense: bool = False
+    """Whether each write takes the next revision, and the history has all writes to the store."""
 
     @property
     def name(self) -> str:
@@ -58,12 +72,9 @@ class Revisions:
             calls = Calls(history)
         except ValueError as error:
             return Verdict(checker=self.name, valid="unknown", summary=f"{error}.")
-        anomalies = sorted(_find_anomalies(calls), key=lambda one: max(call.last_index for call in one.calls))
+        anomalies = sorted(self._find_anomalies(calls), key=lambda a: (_RANKS.get(a.kind, 0), a.last_index))
         violations = [one for one in anomalies if self.fresh or one.kind != _STALE_READ]
-        first: dict[str, Anomaly] = {}
-        for anomaly in violations or anomalies:
-            first.setdefault(anomaly.kind, anomaly)
-        evidence = [_evidence(anomaly) for anomaly in first.values()]
+        evidence = first_of_each_kind(violations or anomalies)
         figures = _count(calls)
         valid: Validity
         if violations:
@@ -81,14 +92,24 @@ class Revisions:
         details = figures | Counter(describe.slug(one.kind) for one in anomalies)
         return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
 
-
-def _evidence(anomaly: Anomaly) -> Evidence:
-    return Evidence(
-        kind=describe.slug(anomaly.kind),
-        summary=f"{anomaly.kind.capitalize()}: {anomaly.text}.",
-        operations=sorted({event.index for call in anomaly.calls for event in call if event is not None}),
-        details={"kind": anomaly.kind},
-    )
+    def _find_anomalies(self, calls: Calls) -> Iterator[Anomaly]:
+        log = Log(calls)
+        yield from log.anomalies
+        yield from _check_real_time(calls, fresh=self.fresh)
+        if self.dense:
+            yield from _check_density(log)
+        for write in calls.writes:
+            if write.call.ended is not None and write.revision is not None:
+                for key in (key for key in write.values if key not in write.changed):
+                    yield from _check_absence(log, key, write.revision, write.call)
+        for read in calls.reads:
+            yield from _check_read(log, read)
+            yield from _check_count(log, read)
+        for read in calls.previous:
+            yield from (one._replace(kind="wrong previous value") for one in _check_read(log, read))
+        for watch in calls.watches:
+            for check in (_check_order, _check_gaps, _check_bookmarks, _check_progress_start):
+                yield from check(log, watch)
 
 
 def _count(calls: Calls) -> dict[str, int]:
@@ -97,6 +118,7 @@ def _count(calls: Calls) -> dict[str, int]:
         "writes": sum(write.revision is not None for write in calls.writes),
         "reads": len(calls.reads),
         "reads of past revisions": sum(read.at < read.revision for read in calls.reads),
+        "reads with a limit": sum(read.limit is not None for read in calls.reads),
         "watches": len(calls.watches),
         "events": sum(len(one.events) for one in notifications),
         "progress notifications": sum(one.progress is not None for one in notifications),
@@ -104,22 +126,7 @@ def _count(calls: Calls) -> dict[str, int]:
     }
 
 
-def _find_anomalies(calls: Calls) -> Iterator[Anomaly]:
-    log = Log(calls)
-    yield from log.anomalies
-    yield from _check_real_time(calls)
-    for write in calls.writes:
-        if write.call.ended is not None and write.revision is not None:
-            for key in (key for key in write.values if key not in write.changed):
-                yield from _check_absence(log, key, write.revision, write.call)
-    for read in calls.reads:
-        yield from _check_read(log, read)
-    for watch in calls.watches:
-        for check in (_check_order, _check_gaps, _check_bookmarks):
-            yield from check(log, watch)
-
-
-def _check_real_time(calls: Calls) -> Iterator[Anomaly]:
+def _check_real_time(calls: Calls, *, fresh: bool) -> Iterator[Anomaly]:
     """Compare each write and read with the highest revision that a client had seen before it began."""
     writes = [(one.revision, one) for one in calls.writes if one.revision is not None]
     seen = [
@@ -127,26 +134,55 @@ def _check_real_time(calls: Calls) -> Iterator[Anomaly]:
         *((read.revision, read.call) for read in calls.reads),
         *((event.revision, event.witness) for event in calls.events()),
     ]
-    seen.sort(key=lambda one: one[1].last_index)
-    ends = [call.last_index for _, call in seen]
-    highest = list(accumulate(seen, _higher))
-    claims = [
-        *(("decreasing revision", write.call, revision, bool(write.changed)) for revision, write in writes),
-        *((_STALE_READ, read.call, read.revision, False) for read in calls.reads),
-    ]
-    for kind, call, revision, has_changed in claims:
-        if place := bisect_left(ends, call.begun.index):
-            floor, witness = highest[place - 1]
-            needs_new_revision = has_changed or call.ended is None
-            if revision < floor + needs_new_revision:
-                text = (
-                    f"{call} got revision {revision}, but {witness} had got revision {floor} before it began"
-                )
-                yield Anomaly(kind, text, (witness, call))
+    anywhere = _Highest(seen)
+    for revision, write in writes:
+        needs_new_revision = bool(write.changed) or write.call.ended is None
+        floor, witness = anywhere.before(write.call)
+        if witness is not None and revision < floor + needs_new_revision:
+            yield _went_back(_DECREASING, write.call, revision, witness, floor)
+    nodes = {read.call.begun.node for read in calls.reads if fresh} - {None}
+    by_node = {node: _Highest([one for one in seen if one[1].begun.node == node]) for node in nodes}
+    for read in calls.reads:
+        # A node that is behind the others is stale. A node that is behind itself has lost revisions.
+        for kind, highest in ((_DECREASING, by_node.get(read.call.begun.node)), (_STALE_READ, anywhere)):
+            floor, witness = (0, None) if highest is None else highest.before(read.call)
+            if witness is not None and read.revision < floor:
+                yield _went_back(kind, read.call, read.revision, witness, floor)
+                break
 
 
-def _higher(one: tuple[int, Call], other: tuple[int, Call]) -> tuple[int, Call]:
-    return other if other[0] > one[0] else one
+class _Highest:
+    """The highest revision that some operations had returned, as a function of time."""
+
+    def __init__(self, seen: Iterable[tuple[int, Call]]) -> None:
+        ordered = sorted(seen, key=lambda one: one[1].last_index)
+        self._ends = [call.last_index for _, call in ordered]
+        self._highest = list(accumulate(ordered, lambda one, other: other if other[0] > one[0] else one))
+
+    def before(self, call: Call) -> tuple[int, Call | None]:
+        """Return the highest revision when `call` began, and the operation that had returned it."""
+        place = bisect_left(self._ends, call.begun.index)
+        return self._highest[place - 1] if place else (0, None)
+
+
+def _went_back(kind: str, call: Call, revision: int, witness: Call, floor: int) -> Anomaly:
+    text = f"{call} got revision {revision}, but {witness} had got revision {floor} before it began"
+    return Anomaly(kind, text, (witness, call))
+
+
+def _check_density(log: Log) -> Iterator[Anomaly]:
+    """Find the first gap in the revisions that the writes of unknown outcome cannot fill."""
+    begins, skipped = [write.call.begun.index for write in log.unplaced], 0
+    for (before, earlier), (revision, witness) in pairwise(log.placed()):
+        skipped += revision - before - 1
+        candidates = bisect_left(begins, witness.last_index)
+        if revision > before + 1 and skipped > candidates:
+            text = (
+                f"{witness} shows revision {revision}, but no write has a revision between {before} and it. "
+                f"So far {skipped} revisions lack a write, and {candidates} writes have an unknown outcome"
+            )
+            yield Anomaly("revision jump", text, (earlier, witness))
+            return
 
 
 def _check_read(log: Log, read: Read) -> Iterator[Anomaly]:
@@ -160,8 +196,21 @@ def _check_read(log: Log, read: Read) -> Iterator[Anomaly]:
                 "wrong state", f"{text}, but {last.witness} shows {last}", (last.witness, read.call)
             )
     for key in log.keys(read.selection):
-        if key not in read.items:
+        if key not in read.items and read.covers(key):
             yield from _check_absence(log, key, read.at, read.call)
+
+
+def _check_count(log: Log, read: Read) -> Iterator[Anomaly]:
+    if read.limit is None or read.total is None:
+        return
+    least, most = log.count_bounds(read)
+    text = f"{read.call} of {read.selection} at revision {read.at} counted {read.total} keys"
+    if len(read.items) != min(read.total, read.limit):
+        text += f", but returned {len(read.items)} with a limit of {read.limit}"
+        yield Anomaly("wrong count", text, (read.call,))
+    elif not least <= read.total <= most:
+        expected = f"at least {least}" if read.total < least else f"at most {most}"
+        yield Anomaly("wrong count", f"{text}, but there were {expected}", (read.call,))
 
 
 def _check_absence(log: Log, key: str, revision: int, call: Call) -> Iterator[Anomaly]:
@@ -232,4 +281,13 @@ def _check_bookmarks(log: Log, watch: Watch) -> Iterator[Anomaly]:
                 f"although the store keeps all from revision {oldest} on"
             )
             yield Anomaly("needless cancellation", text, (watch.call, call))
+            return
+
+
+def _check_progress_start(log: Log, watch: Watch) -> Iterator[Anomaly]:
+    """Find the first progress notification after which a client would resume before the watch's start."""
+    for call, _, progress, _ in watch.notifications:
+        if progress is not None and watch.start is not None and progress < watch.start - 1:
+            text = f"{watch} reported progress to revision {progress}, which is before its start"
+            yield Anomaly("unrequested progress", text, (watch.call, call))
             return

@@ -29,6 +29,8 @@ FUNCTIONS: Mapping[str, tuple[str, ...]] = {
     "revisions": ("write", "read", "compact", "watch", "poll"),
     "stream": ("publish", "flush", "exists", "read"),
     "inserts": ("txn",),
+    "leases": ("grant", "renew", "revoke", "read"),
+    "permissions": ("create", "assign", "permit", "remove", "access", "ping"),
     "stack": ("push", "pop", "peek"),
     "priority-queue": ("insert", "delete-min", "peek"),
     "log": ("append", "read", "tail"),

@@ -1,7 +1,17 @@
-"""Clients of a system: what they can do, by kind, and how they tell what became of an operation.
+"""The protocols that a system's clients implement. `System.kv` opens a client.
 
-A workload asks for the kind that it needs. A client raises `Refused` or `Indeterminate`; whatever else it
-raises is a bug in the adapter.
+Each workload needs one protocol, and a client implements only those of the workloads that its system
+promises. It need not inherit from them. All methods are coroutines, and all values are JSON values.
+
+A method reports the outcome of its request in one of three ways:
+
+- It returns: the request took effect (`ok` in the history).
+- It raises `Refused`: the request had no effect, and never will (`fail`).
+- It raises `Indeterminate`: the request may have taken effect, or still may (`info`).
+
+Any other exception is reported as a bug in the adapter. A client must not retry a request that may have taken
+effect, because the checker would see two writes where the history has one. It needs no timeouts: the harness
+cancels a call that takes too long, records `info`, and opens a new client.
 """
 
 from __future__ import annotations
@@ -13,72 +23,90 @@ from splitbrain.harness.errors import Disconnected as Disconnected
 from splitbrain.harness.errors import Indeterminate as Indeterminate
 from splitbrain.harness.errors import Refused as Refused
 
-if TYPE_CHECKING:  # a client may live on a host that has nothing but Python: histories need more
+if TYPE_CHECKING:  # a client may run on a host that lacks the packages that `history` imports
     from splitbrain.harness.history import Versioned
 
 
 NOT_SENT = "not sent"
-"""The start of a `Refused` for an operation that the client could not put to the system."""
+"""The prefix of a `Refused` message for an operation that the client could not send."""
 MISMATCH = "the value was not"
-"""The start of a `Refused` for a compare-and-set that the system served, and that found another value."""
+"""The prefix of a `Refused` message for a compare-and-set that was served and found another value."""
 
 
 class KV(Protocol):
-    """One client's connection to one node's key-value interface. Values are JSON values.
+    """A connection to one node's key-value interface, for the workloads `register` and `set`.
 
-    Every method raises `Refused` or `Indeterminate`; anything else is a bug in the adapter.
+    A method raises `Refused` if its request certainly had no effect, and `Indeterminate` if the outcome is
+    unknown. For example::
+
+        async def write(self, key, value):
+            response = await self.http.request("PUT", f"/keys/{key}", json.dumps(value).encode())
+            if response.status == 421:  # this system's "not the leader"
+                raise Refused(response.text())
+            if response.status != 200:
+                raise Indeterminate(response.text())
     """
 
     async def read(self, key: str) -> Any:
-        """The value, or None if there is no such key."""
+        """Return the key's value, or None if the key does not exist."""
         ...
 
-    async def write(self, key: str, value: Any) -> None: ...
+    async def write(self, key: str, value: Any) -> None:
+        """Set the key to `value`, creating the key if necessary."""
+        ...
 
     async def cas(self, key: str, old: Any, new: Any) -> bool:
-        """Atomically replace `old` by `new`; False if the value was not `old`. Never retried.
+        """Atomically set the key to `new` if its value is `old`, and return whether it was.
 
-        A client may lack it: `register` then reads and writes, and the run says so.
+        An `old` of None matches a missing key. The method is optional: without it, `register` only reads and
+        writes, and the report says so.
         """
         ...
 
     async def scan(self, prefix: str) -> dict[str, Any]:
-        """All keys under the prefix, with their values, read at one moment."""
+        """Return all keys that start with `prefix` and their values, from one snapshot."""
         ...
 
-    async def close(self) -> None: ...
+    async def close(self) -> None:
+        """Close the connection. The node may be dead or paused, so do not wait for it."""
+        ...
 
 
 @runtime_checkable
 class Deleting(Protocol):
-    """A `KV` whose keys can be deleted."""
+    """A `KV` client that can delete keys. The workload `register` then deletes, too."""
 
     async def delete(self, key: str) -> None:
-        """There is no such key then, as there may have been none before."""
+        """Delete the key. Deleting a missing key succeeds."""
         ...
 
 
 @runtime_checkable
 class Watching(Protocol):
-    """A `KV` whose system tells the version of what it shows, and lets clients wait for another one."""
+    """A `KV` client with blocking queries, as in Consul, for the workloads `watch` and `session`.
+
+    An index numbers the writes to the whole store.
+    """
 
     async def watch(self, key: str, index: int, wait: float) -> Versioned:
-        """The key's value and index, once that is past `index` or after `wait` seconds; at once if that is 0.
+        """Wait up to `wait` seconds for the key's index to exceed `index`, and return its value and index.
 
-        An index numbers the writes to the whole store. Of a missing key it is that of the store's last write.
+        With an `index` of 0, return at once. A missing key has the value None and the index of the store's
+        last write.
         """
         ...
 
 
 @runtime_checkable
 class Revisioned(Protocol):
-    """A client of a store that numbers its writes by revisions, keeps past revisions, and streams changes.
+    """A client of a store that keeps past versions and streams changes, as etcd does, for `revisions`.
 
-    Revisions are positive and may have gaps. A client has one watch at a time.
+    A revision is a positive number that identifies one write to the store. Revisions may have gaps, unless
+    the adapter sets `has_dense_revisions = True`. A client has at most one watch at a time.
     """
 
     async def change(self, values: Mapping[str, Any]) -> tuple[int, Sequence[str]]:
-        """Put these values at one revision, and delete the keys whose value is None. Never retried.
+        """Put `values` at one revision, and delete the keys whose value is None.
 
         Returns the revision and the keys that changed. Deleting a missing key is no change. If no key
         changed, the revision is the store's current one.
@@ -86,14 +114,14 @@ class Revisioned(Protocol):
         ...
 
     async def read_at(self, prefix: str, revision: int | None) -> tuple[int, Mapping[str, Versioned]]:
-        """Return the store's current revision, and the keys under the prefix at `revision` (None: now).
+        """Return the store's current revision, and the keys under `prefix` at `revision` (None: the latest).
 
         A key's version is the revision of its last put. Raises `Refused` for a compacted or future revision.
         """
         ...
 
     async def compact(self, revision: int) -> None:
-        """Discard the history before this revision."""
+        """Discard the store's history before `revision`."""
         ...
 
     async def subscribe(self, key: str, is_prefix: bool, start: int | None) -> int:
@@ -105,75 +133,189 @@ class Revisioned(Protocol):
         ...
 
     async def request_progress(self) -> None:
-        """Ask for a progress notification on the watch. The system may ignore the request."""
+        """Request a progress notification on the watch. The system may ignore the request."""
         ...
 
     async def notifications(self, wait: float) -> Sequence[Mapping[str, Any]]:
         """Return the watch's next notifications, or none after `wait` seconds. Any error ends the watch.
 
-        {"events": [[revision, key, value], ...]}   changes, as one message had them; a delete's value is None
-        {"progress": revision}                      all events up to this revision have been delivered
-        {"oldest": revision}                        the watch has ended: it needs a revision before this one,
-                                                    and those are compacted
+        A notification has one of three forms:
+
+        - `{"events": [[revision, key, value], ...]}` has the changes of one message. A delete's value is
+          None. An event may have a fourth element, `[value, revision]` of the put that it replaced.
+        - `{"progress": revision}` says that all events up to that revision were delivered, so that a new
+          watch can resume after it. The revision must therefore be at least `start - 1`.
+        - `{"oldest": revision}` ends the watch: it needs an earlier revision, and those are compacted.
+        """
+        ...
+
+
+@runtime_checkable
+class Ranges(Protocol):
+    """A `Revisioned` client with range requests. The workload `revisions` then uses them, too."""
+
+    async def delete_prefix(self, prefix: str) -> tuple[int, Sequence[str]]:
+        """Delete all keys under `prefix` at one revision, and return what `Revisioned.change` would."""
+        ...
+
+    async def read_page(
+        self, prefix: str, revision: int | None, limit: int
+    ) -> tuple[int, Mapping[str, Versioned], int]:
+        """Read as `Revisioned.read_at` does, but only the first `limit` keys in sorted order.
+
+        The third result is the number of keys under `prefix`, regardless of the limit.
+        """
+        ...
+
+
+@runtime_checkable
+class Leases(Protocol):
+    """A `KV` client with leases, for the workload `leases`.
+
+    A lease expires unless it is renewed within its time to live (TTL). When it expires or is revoked, its
+    keys are deleted atomically. Any client may use any lease. `KV.scan` must be linearizable.
+    """
+
+    async def grant_lease(self, seconds: int) -> tuple[str, float]:
+        """Create a lease with a TTL of `seconds`, and return its ID and the TTL that the system granted."""
+        ...
+
+    async def put_leased(self, key: str, value: Any, lease: str) -> None:
+        """Set the key, and attach it to the lease. Raises `Refused` if the lease has ended."""
+        ...
+
+    async def renew_lease(self, lease: str) -> None:
+        """Restart the lease's TTL. Raises `Refused` if the lease has ended."""
+        ...
+
+    async def revoke_lease(self, lease: str) -> None:
+        """End the lease, and delete its keys. Revoking a lease that has ended succeeds."""
+        ...
+
+
+@runtime_checkable
+class Permissions(Protocol):
+    """A `KV` client with role-based access control, for the workload `permissions`.
+
+    A user may access a key if one of the user's roles permits it. The access modes are "r" (read) and "w"
+    (write). All methods except `try_access` act as the administrator, and are idempotent.
+    """
+
+    async def enable_access_control(self) -> None:
+        """Make the system check the permissions of every request."""
+        ...
+
+    async def add_user(self, user: str) -> None:
+        """Create a user without roles. The client chooses the credentials."""
+        ...
+
+    async def remove_user(self, user: str) -> None:
+        """Delete the user."""
+        ...
+
+    async def add_role(self, role: str) -> None:
+        """Create a role without permissions."""
+        ...
+
+    async def remove_role(self, role: str) -> None:
+        """Delete the role, and take it from its users."""
+        ...
+
+    async def assign_role(self, user: str, role: str, is_assigned: bool) -> None:
+        """Give the role to the user, or take it away."""
+        ...
+
+    async def set_permission(self, role: str, prefix: str, modes: str) -> None:
+        """Replace the role's permission for the keys under `prefix` by `modes`: "r", "w", "rw" or ""."""
+        ...
+
+    async def try_access(self, user: str, key: str, mode: str) -> bool:
+        """Read or write the key as the user, and return whether the system permitted it.
+
+        Return False only if access was denied or the user does not exist. Raise for any other error.
         """
         ...
 
 
 @runtime_checkable
 class Transactional(Protocol):
-    """A `KV` whose system reads several keys at one moment, and writes several at one moment, or none."""
+    """A `KV` client with atomic reads and conditional writes of several keys.
+
+    The workloads `append`, `wr`, `bank` and `long-fork` build optimistic transactions from the two methods.
+    A key's version changes with every write to the key, and never repeats.
+    """
 
     async def read_all(self, keys: Sequence[str]) -> dict[str, Versioned]:
-        """Each key's value and version, all of one moment; of a missing key None and 0.
-
-        A version numbers the writes to a key: it changes with every one, and none comes twice.
-        """
+        """Return each key's value and version, from one snapshot. A missing key has None and version 0."""
         ...
 
     async def write_all(self, values: Mapping[str, Any], versions: Mapping[str, int]) -> bool:
-        """Write all values, if by then each key of `versions` has that version (0: there is no such key).
+        """Atomically write `values` if each key in `versions` still has that version (0: it is missing).
 
-        False if one has another: then nothing was written. Never retried.
+        Returns False, having written nothing, if a version differs.
         """
         ...
 
 
 @runtime_checkable
 class Interactive(Protocol):
-    """A client whose transactions stay open while it reads and writes, as those of SQL do.
+    """A client with interactive transactions, as in SQL, for `append`, `wr`, `bank` and `long-fork`.
 
-    It has one at a time. `read` and `write`, and whatever else it can do, belong to the transaction between
-    `begin` and `commit`, and are one of their own outside."""
+    A client has at most one open transaction. Calls between `begin` and `commit` belong to it. Any other call
+    is a transaction of its own.
+    """
 
-    async def begin(self) -> None: ...
-
-    async def read(self, key: str) -> Any:
-        """The value, or None if there is no such key."""
+    async def begin(self) -> None:
+        """Open a transaction."""
         ...
 
-    async def write(self, key: str, value: Any) -> None: ...
+    async def read(self, key: str) -> Any:
+        """Return the key's value, or None if the key does not exist."""
+        ...
+
+    async def write(self, key: str, value: Any) -> None:
+        """Set the key to `value`, creating the key if necessary."""
+        ...
 
     async def append(self, key: str, element: Any) -> None:
-        """Add it to the end of a list, which is empty where there is no such key."""
+        """Append `element` to the key's list. A missing key counts as an empty list."""
         ...
 
     async def commit(self) -> None:
-        """`Refused` if none of it has happened, `Indeterminate` if nobody knows. Before this nothing has."""
+        """Commit the open transaction, none of which may take effect before this call.
+
+        Raises `Refused` if it was aborted, and `Indeterminate` if its outcome is unknown.
+        """
         ...
 
     async def rollback(self) -> None:
-        """Give up the transaction, which the system may have done already."""
+        """Abort the open transaction. The system may have aborted it already."""
+        ...
+
+
+@runtime_checkable
+class OneShotTransactions(Protocol):
+    """A client that sends each transaction as one request, for `append` and `wr`. `Whole` is an alias."""
+
+    async def perform(self, micros: list[list[Any]]) -> list[list[Any]]:
+        """Execute the micro-operations in order as one transaction, and return them with the values read.
+
+        `["r", key, None]` reads a key, `["w", key, value]` sets it, and `["append", key, element]` appends to
+        its list. For example, `[["w", "x", 1], ["r", "x", None]]` returns `[["w", "x", 1], ["r", "x", 1]]`.
+        """
         ...
 
 
 @runtime_checkable
 class Queueing(Protocol):
-    """A client with queues."""
+    """A client with named queues, for the workload `queue`."""
 
-    async def enqueue(self, queue: str, element: Any) -> None: ...
+    async def enqueue(self, queue: str, element: Any) -> None:
+        """Add `element` to the queue."""
+        ...
 
     async def dequeue(self, queue: str) -> Any:
-        """Remove an element from the queue and return it; None if the queue is empty.
+        """Remove an element from the queue and return it, or return None if the queue is empty.
 
         If an element arrived and its acknowledgement is in doubt, raise `Indeterminate(received=element)`.
         """
@@ -182,177 +324,188 @@ class Queueing(Protocol):
 
 @runtime_checkable
 class Streaming(Protocol):
-    """A client with logs, as Kafka's partitions. Offsets are not negative, and may have gaps."""
+    """A client with append-only logs, like Kafka's partitions, for the workload `kafka`.
+
+    A key names a log. Offsets are not negative, and may have gaps.
+    """
 
     async def send(self, key: str, message: Any) -> int:
-        """Append the message; returns its offset."""
+        """Append the message to the log, and return its offset."""
         ...
 
     async def poll(self, key: str, offset: int) -> Sequence[tuple[int, Any]]:
-        """The next few messages from this offset on, each after its offset; none at the end of the log."""
+        """Return the next few `(offset, message)` pairs from `offset` on, or none at the end of the log."""
         ...
 
     async def commit_offset(self, key: str, offset: int) -> None:
-        """Record that the messages up to this offset are processed."""
+        """Record that the log's messages up to `offset` are processed."""
         ...
 
     async def committed_offset(self, key: str) -> int | None:
-        """Where a new consumer begins; None if no offset was committed."""
+        """Return the log's committed offset, or None if none was committed."""
         ...
 
 
 @runtime_checkable
 class Collections(Protocol):
-    """A client with stacks, priority queues, logs or sets of integers. Each begins empty."""
+    """A client with collections of integers, for `stack`, `priority-queue`, `log` and `mutable-set`."""
 
     async def apply(self, key: str, function: str, argument: int | None) -> Any:
-        """Do one operation on the collection, and return its result.
+        """Call `function` on the collection named `key`, which starts empty, and return the result.
 
-        stack           push X; pop -> the newest element, or None
-        priority-queue  insert X; delete-min -> the least element, or None
-        log             append X -> its offset, from 0; read OFFSET -> the record, or None; tail -> the length
-        mutable-set     add X, remove X -> whether the set changed; contains X -> whether X is a member
+        - A stack has `push X`, and `pop`, which returns the newest element or None.
+        - A priority queue has `insert X`, and `delete-min`, which returns the least element or None.
+        - A log has `append X`, which returns the offset (from 0); `read OFFSET`, which returns the record or
+          None; and `tail`, which returns the length.
+        - A set has `add X` and `remove X`, which return whether the set changed, and `contains X`.
         """
         ...
 
 
 @runtime_checkable
 class Counting(Protocol):
-    """A client with counters, which begin at 0."""
+    """A client with counters that start at 0, for the workload `counter`."""
 
-    async def add(self, key: str, amount: int) -> None: ...
+    async def add(self, key: str, amount: int) -> None:
+        """Add `amount` to the counter."""
+        ...
 
     async def count(self, key: str) -> int:
-        """The sum of what was added."""
+        """Return the counter's value."""
         ...
 
 
 @runtime_checkable
 class Echoing(Protocol):
-    """A client that is answered what it says."""
+    """A client of an echo service, for the workload `echo`."""
 
-    async def echo(self, text: str) -> Any: ...
-
-
-@runtime_checkable
-class Whole(Protocol):
-    """A client that sends its transactions as a whole."""
-
-    async def perform(self, micros: list[list[Any]]) -> list[list[Any]]:
-        """Do micro-operations, one after the other and at one moment: `["r", key, None]` reads, `["append",
-        key, v]` adds to a list, `["w", key, v]` sets. Returns them with what was read."""
+    async def echo(self, text: str) -> Any:
+        """Send `text` to the node, and return the node's response, which should equal it."""
         ...
 
 
 @runtime_checkable
-class Numbering(Protocol):
-    """A client whose system hands out identifiers."""
+class UniqueIds(Protocol):
+    """A client of an ID generator, for the workload `ids`. `Numbering` is an alias."""
 
     async def generate(self, name: str) -> Any:
-        """One that nobody else has, or had."""
+        """Return an ID that the generator `name` has not returned before, to any client."""
         ...
 
 
 @runtime_checkable
 class Locking(Protocol):
-    """A `KV` whose keys can be locked, by one client at a time."""
+    """A `KV` client with exclusive locks and fencing tokens, for the workloads `lock` and `mutex`."""
 
     async def acquire(self, key: str) -> int:
-        """Lock it; returns a fencing token, greater than that of each holder before. `Refused` if another one
-        has it: it is not waited for."""
+        """Take the lock, and return a fencing token greater than those of all earlier holders.
+
+        Raises `Refused`, without waiting, if another client holds the lock.
+        """
         ...
 
     async def use(self, key: str, token: int) -> None:
-        """Write something under the protection of the lock. `Refused` if it is lost."""
+        """Make a write that the system accepts only while `token` holds the lock, or raise `Refused`."""
         ...
 
     async def release(self, key: str) -> None:
-        """Free it, if it is not lost already."""
+        """Release the lock, if this client still holds it."""
         ...
 
 
 @runtime_checkable
 class Electing(Protocol):
-    """A `KV` whose clients make one of themselves their leader, for a time at least."""
+    """A `KV` client that takes part in leader elections among clients, for the workload `leader`."""
 
     async def lead(self, name: str, seconds: float) -> int:
-        """Become the leader, or stay it: for so long after this was asked nobody else leads.
+        """Become or remain the leader of the election `name`, and return the term.
 
-        Returns the term, which is greater than that of each leader before. `Refused` if another one leads."""
+        No other client may lead until `seconds` after this call began. A new leader's term is greater than
+        all earlier ones. Raises `Refused` if another client leads.
+        """
         ...
 
     async def resign(self, name: str) -> None:
-        """Lead no more, if it did."""
+        """Give up the leadership, if this client has it."""
         ...
 
     async def leader(self, name: str) -> int | None:
-        """The term of whoever leads, or None."""
+        """Return the current leader's term, or None if there is no leader."""
         ...
 
 
 @runtime_checkable
-class Sharing(Protocol):
-    """A `KV` with semaphores."""
+class Semaphores(Protocol):
+    """A `KV` client with counting semaphores, for the workload `semaphore`. `Sharing` is an alias."""
 
     async def enter(self, name: str, places: int, seconds: float) -> None:
-        """Take one of so many places, or keep it: for so long after this was asked nobody else gets it.
+        """Take or renew one of the semaphore's `places` slots. Raises `Refused` if all are taken.
 
-        `Refused` if all are taken."""
+        No other client may get that slot until `seconds` after this call began.
+        """
         ...
 
     async def leave(self, name: str) -> None:
-        """Free the place, if it has one."""
+        """Release this client's slot, if it has one."""
         ...
 
 
 @runtime_checkable
-class Announcing(Protocol):
-    """A `KV` whose nodes tell each other events."""
+class Events(Protocol):
+    """A `KV` client that broadcasts named events, for the workload `events`. `Announcing` is an alias."""
 
     async def fire(self, name: str) -> None:
-        """Tell all nodes."""
+        """Broadcast the event to all nodes."""
         ...
 
     async def events(self) -> list[str]:
-        """What the client's node has been told so far, in that order."""
+        """Return the names of the events that the client's node has received, oldest first."""
         ...
 
 
 @runtime_checkable
 class Discovering(Protocol):
-    """A `KV` whose nodes know which instances of a service run where."""
+    """A `KV` client with service discovery, for the workload `services`."""
 
     async def register(self, service: str, instance: str) -> None:
-        """It runs at the client's node from now on, also after the node's agent was restarted."""
+        """Register an instance of the service on the client's node. It must survive the agent's restart."""
         ...
 
     async def deregister(self, service: str, instance: str) -> None:
-        """It runs there no more, if it did."""
+        """Remove the instance from the client's node, if it is registered there."""
         ...
 
     async def discover(self, service: str, index: int, wait: float) -> Versioned:
-        """The instances that are well, wherever they run, and the index of that answer; once that is past
-        `index` or after `wait` seconds; at once if that is 0.
+        """Return the service's healthy instances on all nodes, and the index of that result.
 
-        An index is greater than all before it whenever something changes. 0: the system tells none.
+        Waits up to `wait` seconds for the index to exceed `index`; with an `index` of 0, returns at once. The
+        index grows with every change. A system without indexes returns 0.
         """
         ...
 
 
 @runtime_checkable
 class Locating(Discovering, Protocol):
-    """One whose system looks in other datacenters for what the client's own has lost."""
+    """A `Discovering` client that fails over to other datacenters, for the workload `failover`."""
 
     async def nearest(self, service: str) -> tuple[str, list[str]]:
-        """A datacenter that has instances that are well, and these: the client's own, if it has any. ("", [])
-        if none has."""
+        """Return a datacenter with healthy instances of the service, and those instances.
+
+        The client's own datacenter is preferred. Returns `("", [])` if no datacenter has any.
+        """
         ...
 
 
 @runtime_checkable
 class Measuring(Protocol):
-    """A `KV` whose system knows how far its nodes are from each other."""
+    """A `KV` client whose system estimates network latencies, for the workload `coordinates`."""
 
     async def distances(self, node: str, others: Sequence[str]) -> Sequence[float]:
-        """Seconds that a message takes from the node to each of the others and back; 0 if nobody knows."""
+        """Return the estimated round-trip seconds from `node` to each of `others`, or 0 where unknown."""
         ...
+
+
+Announcing = Events
+Numbering = UniqueIds
+Sharing = Semaphores
+Whole = OneShotTransactions

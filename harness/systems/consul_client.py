@@ -44,12 +44,14 @@ REMEMBERED = 100
 class FederatedClient(HttpClient):
     """Asks for each key in the datacenter where it is at home (`System.datacenters_max`)."""
 
-    async def request(self, method: str, path: str, body: bytes = b"") -> Answer:
+    async def request(
+        self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] | None = None
+    ) -> Answer:
         if path.startswith(("/v1/kv/", "/v1/txn")):
             at_home = re.match(r"/v1/kv/(dc\d+)/", path)
             separator = "&" if "?" in path else "?"
             path += f"{separator}dc={at_home[1] if at_home else 'dc1'}"
-        return await super().request(method, path, body)
+        return await super().request(method, path, body, headers)
 
 
 class ConsulKV:

@@ -1,6 +1,6 @@
-"""etcd, over its JSON gateway: a system that nobody here wrote, lest the harness assume its own child.
+"""The adapter for etcd 3.4 and later, over its JSON gateway.
 
-Needs Debian's etcd-server (3.4) or any etcd 3.4 or newer in PATH. What it promises follows
+It runs `etcd` from PATH (Debian's package is etcd-server), or `--agent`. The promises follow
 https://etcd.io/docs/v3.4/learning/api_guarantees/.
 """
 
@@ -10,10 +10,11 @@ import asyncio
 import re
 import shutil
 import subprocess
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
+from itertools import cycle
 from typing import Any
 
 import msgspec
@@ -23,13 +24,15 @@ from splitbrain.harness.systems import Exemption, Options, Promise, System, awai
 from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
 from splitbrain.harness.systems.etcd_client import LOCK_SECONDS as LOCK_SECONDS
 from splitbrain.harness.systems.etcd_client import EtcdKV as EtcdKV
-from splitbrain.harness.systems.etcd_client import Expired as Expired
+from splitbrain.harness.systems.etcd_gateway import Expired as Expired
+from splitbrain.harness.systems.etcd_gateway import Gateway
+from splitbrain.harness.systems.etcd_search import SEARCH_SPACE
 from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.known import Known
 from splitbrain.harness.systems.log_patterns import LogPatterns
 from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, configurations
 from splitbrain.harness.systems.streams import open_stream
-from splitbrain.harness.worlds import Cluster
+from splitbrain.harness.worlds import Adopted, Cluster
 
 GUARANTEES = "etcd documentation, KV API guarantees"
 WATCHES = "Watches are ordered, unique, reliable, atomic, resumable and bookmarkable"
@@ -42,6 +45,14 @@ MUTEX = Promise(
     "etcd documentation, Notes on the usage of lock and lease",
     given=False,
 )
+LEASES = Promise(
+    "A lease lasts for its TTL after each keep-alive; when it expires or is revoked, its keys are deleted",
+    "etcd documentation, etcd API: Lease API",
+)
+PERMISSIONS = Promise(
+    "Each request is checked against the users, roles and permissions at its place in the order of requests",
+    "etcd documentation, etcd v3 authentication design",
+)
 UNSYNCED = Exemption(
     "power cut", "etcd documentation, Configuration options: unsafe-no-fsync", recovers=False
 )
@@ -49,15 +60,16 @@ UNSYNCED = Exemption(
 CLIENT_PORT = 2379
 PEER_PORT = 2380
 STATE = "cluster-state"
-"""The file that says what a member without data finds when it starts: a new cluster, or an existing one."""
+"""The file with a node's `--initial-cluster-state`: "new", or "existing" once it has been replaced."""
 
 CHANGE_SECONDS = 15.0
-"""For a change of members: if it was the leader that is gone, another one has to be elected first."""
+"""The timeout of a membership change, which may have to wait for an election."""
 JOIN_SECONDS = 30.0
-"""For the others to be there again, when a member starts that has to ask them who they are."""
+"""How long a member without a log waits for the others before it starts."""
 _ANY_KEY = {"key": "AA=="}
 BEHIND_MAX = 500
-"""Entries that a member may lack and still be a full one."""
+"""How many entries a member may lag and still count as caught up."""
+_FAILURES = (Refused, Indeterminate, TimeoutError)
 
 
 KNOWN = (
@@ -108,11 +120,30 @@ LOG_PATTERNS = LogPatterns(role=re.compile(r"\bbecame ([\w-]+) at term (\d+)"))
 
 
 class Etcd(System):
-    """One etcd cluster; every node is a member of it."""
+    """An etcd cluster in which every node is a member."""
 
     name = "etcd"
     settings = None
-    """Flags of its command line, without the dashes."""
+    """Any flag of etcd's command line, without the dashes."""
+    search_space = SEARCH_SPACE
+    has_dense_revisions = True
+
+    # Properties, because a subclass may not call this class's constructor.
+
+    @cached_property
+    def _tokens(self) -> dict[str, dict[str, str]]:
+        """The authentication tokens, by node and user."""
+        return {}
+
+    @cached_property
+    def _learners(self) -> set[str]:
+        """The nodes that were added as learners, and are not known to be promoted."""
+        return set()
+
+    @cached_property
+    def _joins_as_learner(self) -> Iterator[bool]:
+        """For each replacement, whether the new member joins as a learner."""
+        return cycle((True, False))
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         keys, transactions = "Linearizable, reads included", "Strict serializable"
@@ -135,6 +166,8 @@ class Etcd(System):
             "revisions": Promise(f"{keys}. {WATCHES}", "etcd documentation, API guarantees", single),
             "lock": LOCKS,
             "mutex": MUTEX,
+            "permissions": PERMISSIONS,
+            **({} if options.reads == "stale" else {"leases": LEASES}),
         }
         unless = (UNSYNCED,) if any(map(_skips_fsync, configurations(options))) else ()
         return {workload: replace(promise, unless=unless) for workload, promise in promised.items()}
@@ -142,7 +175,9 @@ class Etcd(System):
     def missing(self, options: Options) -> str | None:
         if options.agent is None and shutil.which("etcd") is None:
             return "etcd is not installed: apt-get install etcd-server"
-        return _refusal(options) or (_refusal(options.upgraded()) if options.upgrade_to else None)
+        return _find_flag_error(options) or (
+            _find_flag_error(options.upgraded()) if options.upgrade_to else None
+        )
 
     def files(self, record: str) -> Sequence[str]:
         return ("member/wal/*.wal",) if record == "log" else ("**",)
@@ -163,16 +198,21 @@ class Etcd(System):
             "--initial-cluster": peers,
             "--initial-cluster-state": (await cluster.read(node, STATE)).decode(),
             "--logger": "zap",
-            **_flags(options),
+            "--bcrypt-cost": "4",  # the minimum: at the default, each login takes 64 times as long
+            **_format_flags(options),
         }
-        if arguments["--initial-cluster-state"] == "existing" and not await self._has_joined(cluster, node):
+        is_replaced = arguments["--initial-cluster-state"] == "existing"
+        is_joining = is_replaced and not await self._has_joined(cluster, node)
+        if is_joining:
             await self._await_others(cluster, options, node)
         program = options.agent or ["etcd"]
         await cluster.start(node, [*program, *(f"{name}={value}" for name, value in arguments.items())], {})
+        if is_joining:
+            await self._await_promotion(cluster, options)
 
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
         async def not_ready(node: str) -> str:
-            kv = EtcdKV(HttpClient(cluster, node, CLIENT_PORT), serializable=False)
+            kv = self._open(cluster, node, serializable=False)
             try:
                 await kv.read("ready")
             finally:
@@ -182,37 +222,34 @@ class Etcd(System):
         await await_nodes(cluster, timeout, not_ready)
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
-        """Whether every member has caught up. A member answers serializable reads long before that."""
-        if options.reads == "stale":
-            try:
-                for node in options.nodes:
-                    await self._ask(cluster, node, "kv/range", _ANY_KEY)
-            except (Refused, Indeterminate, TimeoutError):
-                return False
-        return True
+        """Return whether every member votes and has caught up. It serves serializable reads before that."""
+        try:
+            if self._learners:
+                await self._promote_learners(cluster, options)
+            for node in options.nodes if options.reads == "stale" else ():
+                await self._ask(cluster, node, "kv/range", _ANY_KEY)
+        except _FAILURES:
+            return False
+        return not self._learners
 
     async def version(self, cluster: Cluster, options: Options) -> str:
         client = HttpClient(cluster, options.nodes[0], CLIENT_PORT)
         try:
-            told = msgspec.json.decode((await client.request("GET", "/version")).body)
-            return str(told["etcdserver"])
+            result = msgspec.json.decode((await client.request("GET", "/version")).body)
+            return str(result["etcdserver"])
         finally:
             await client.close()
 
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
-        """The member that most members call leader."""
+        """Return the member that most members report as their leader."""
 
         async def ask(node: str) -> tuple[str, str, str] | None:
-            client = HttpClient(cluster, node, CLIENT_PORT)
             try:
                 async with asyncio.timeout(1):
-                    answer = await client.request("POST", "/v3/maintenance/status", b"{}")
-                status = msgspec.json.decode(answer.body)
+                    status = await self._ask(cluster, node, "maintenance/status", {})
                 return node, status["header"]["member_id"], status.get("leader", "0")
-            except (Refused, Indeterminate, TimeoutError, msgspec.DecodeError, KeyError):
+            except (*_FAILURES, msgspec.DecodeError, KeyError):
                 return None
-            finally:
-                await client.close()
 
         nodes = [node for node in options.nodes if cluster.running(node)]
         answers = [answer for answer in await asyncio.gather(*map(ask, nodes)) if answer is not None]
@@ -220,13 +257,13 @@ class Etcd(System):
         called = [leader for _, _, leader in answers if leader in node_of]
         return node_of[max(called, key=called.count)] if called else None
 
-    # --- Operated
+    # --- Maintainable
 
     operations = ("compaction", "defragmentation", "snapshot")
 
     async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
         match operation:
-            case "compaction":  # of all that is past: somebody else may have done it already
+            case "compaction":  # at the newest revision, which another request may have compacted already
                 revision = (await self._ask(cluster, node, "kv/range", _ANY_KEY))["header"]["revision"]
                 try:
                     await self._ask(cluster, node, "kv/compaction", {"revision": revision, "physical": True})
@@ -244,48 +281,74 @@ class Etcd(System):
         others = [one for one in options.nodes if one != node]
         url = f"http://{cluster.address(node)}:{PEER_PORT}"
         async with asyncio.timeout(CHANGE_SECONDS):
-            while (gone := (await self._members(cluster, others)).get(node)) is not None:
+            while (gone := (await self._list_members(cluster, others)).get(node)) is not None:
                 await self._attempt(cluster, others, "cluster/member/remove", {"ID": gone})
             await cluster.wipe(node)
             await cluster.write(node, STATE, b"existing")
-            while node not in await self._members(cluster, others):
-                await self._attempt(cluster, others, "cluster/member/add", {"peerURLs": [url]})
+            member = {"peerURLs": [url], "isLearner": next(self._joins_as_learner)}
+            while node not in await self._list_members(cluster, others):
+                await self._attempt(cluster, others, "cluster/member/add", member)
+            if member["isLearner"]:
+                self._learners.add(node)
 
     async def is_whole(self, cluster: Cluster, options: Options) -> bool:
         for node in options.nodes:
-            await self._ask(cluster, node, "kv/range", _ANY_KEY)  # who is cut off answers none
-        members = await self._members(cluster, options.nodes)
+            await self._ask(cluster, node, "kv/range", _ANY_KEY)  # fails on a learner, and without a quorum
+        members = await self._list_members(cluster, options.nodes)
         states = [await self._ask(cluster, node, "maintenance/status", {}) for node in options.nodes]
         applied = [int(state.get("raftAppliedIndex", 0)) for state in states]
         ours = [state["header"]["member_id"] for state in states]
         return set(ours) == set(members.values()) and max(applied) - min(applied) < BEHIND_MAX
 
     async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
-        leader, members = await self.leader(cluster, options), await self._members(cluster, options.nodes)
+        leader, members = (
+            await self.leader(cluster, options),
+            await self._list_members(cluster, options.nodes),
+        )
         if leader is None or node not in members:
             return False
         if leader != node:
             await self._ask(cluster, leader, "maintenance/transfer-leadership", {"targetID": members[node]})
         return True
 
+    async def _promote_learners(self, cluster: Cluster, options: Options) -> None:
+        """Try once to make each learner a voter. etcd refuses until the learner has caught up."""
+        for member in (await self._ask_any(cluster, options.nodes, "cluster/member/list", {}))["members"]:
+            if not member.get("isLearner"):
+                self._learners.discard(_node_of(cluster, member))
+            elif leader := await self.leader(cluster, options):  # followers forward it without the token
+                await self._ask(cluster, leader, "cluster/member/promote", {"ID": member["ID"]})
+
+    async def _await_promotion(self, cluster: Cluster, options: Options) -> None:
+        """Promote the learners before the next fault comes. After a timeout, `settled` tries again."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(CHANGE_SECONDS):
+                while self._learners:
+                    await asyncio.sleep(0.1)
+                    with suppress(*_FAILURES):
+                        await self._promote_learners(cluster, options)
+
     async def _has_joined(self, cluster: Cluster, node: str) -> bool:
-        """Whether it has a log. A power cut may take what a new member has written."""
+        """Return whether the member has a log. A power cut may discard a new member's files."""
         files = await cluster.run(node, ["ls", f"{cluster.home(node)}/data/member/wal"])
         return b".wal" in files.stdout
 
     async def _await_others(self, cluster: Cluster, options: Options, node: str) -> None:
-        """Until each that runs, and a majority, knows all members: a member without a log asks any of them,
-        and exits if the answer lacks one, as that of one that has just started does."""
+        """Wait until every other member that responds knows all members, and they are a majority.
+
+        A member without a log fetches the member list from any peer, and exits if the list is incomplete, as
+        that of a peer that has just started is.
+        """
         others = [one for one in options.nodes if one != node]
         deadline = asyncio.get_running_loop().time() + JOIN_SECONDS
         while asyncio.get_running_loop().time() < deadline:
-            known = await asyncio.gather(*(self._knows(cluster, options, other) for other in others))
+            known = await asyncio.gather(*(self._has_all_members(cluster, options, one) for one in others))
             if False not in known and 2 * known.count(True) > len(options.nodes):
                 return
             await asyncio.sleep(0.2)
 
-    async def _knows(self, cluster: Cluster, options: Options, node: str) -> bool | None:
-        """Whether the member is with a majority and knows all others; None if it answers nobody."""
+    async def _has_all_members(self, cluster: Cluster, options: Options, node: str) -> bool | None:
+        """Return whether the member has a quorum and lists all members, or None if it does not respond."""
         if not cluster.running(node):
             return None
         try:
@@ -298,57 +361,78 @@ class Etcd(System):
         return len(listed["members"]) == len(options.nodes)
 
     async def _attempt(self, cluster: Cluster, nodes: Sequence[str], what: str, request: Any) -> None:
-        """A change of members, which the members tell of if it succeeds. There may be no leader just now."""
+        """Request a membership change and ignore errors. The member list shows whether it succeeded."""
         try:
             await self._ask_any(cluster, nodes, what, request)
-        except (Refused, Indeterminate, TimeoutError):
+        except _FAILURES:
             await asyncio.sleep(0.2)
 
-    async def _members(self, cluster: Cluster, nodes: Sequence[str]) -> dict[str, str]:
-        """Their ids, by node. One that was added and has never run has no name yet."""
+    async def _list_members(self, cluster: Cluster, nodes: Sequence[str]) -> dict[str, str]:
+        """Return the members' IDs by node."""
         listed = await self._ask_any(cluster, nodes, "cluster/member/list", {})
-        node_of = {f"http://{cluster.address(node)}:{PEER_PORT}": node for node in cluster.nodes}
-        return {node_of[member["peerURLs"][0]]: member["ID"] for member in listed["members"]}
+        return {_node_of(cluster, member): member["ID"] for member in listed["members"]}
 
     async def _ask_any(self, cluster: Cluster, nodes: Sequence[str], what: str, request: Any) -> Any:
-        """The first that is with a majority: it has just answered a read, so that what it knows is no older.
-        Refused if none is."""
+        """Send the request to the first member that serves a linearizable read, and so is up to date.
+
+        Raises Refused if none does.
+        """
         for node in nodes:
             if cluster.running(node):
-                with suppress(Refused, Indeterminate, TimeoutError):
+                with suppress(*_FAILURES):
                     await self._ask(cluster, node, "kv/range", _ANY_KEY)
                     return await self._ask(cluster, node, what, request)
-        raise Refused("no member is with a majority")
+        raise Refused("no member has a quorum")
 
     async def _ask(
         self, cluster: Cluster, node: str, what: str, request: Any, *, decoded: bool = True
     ) -> Any:
-        client = HttpClient(cluster, node, CLIENT_PORT)
+        """Send one request as the administrator. A streamed response cannot be `decoded`."""
+        gateway = Gateway(HttpClient(cluster, node, CLIENT_PORT), self._get_tokens(cluster, node))
         try:
             async with asyncio.timeout(2):
-                answer = await client.request("POST", f"/v3/{what}", msgspec.json.encode(request))
+                return await (gateway.call if decoded else gateway.call_raw)(what, request)
         finally:
-            await client.close()
-        if answer.status != 200:
-            raise Indeterminate(f"{what}: {answer.status} {answer.text()}")
-        return msgspec.json.decode(answer.body) if decoded else None  # some come in many pieces
+            await gateway.close()
+
+    def _get_tokens(self, cluster: Cluster, node: str) -> dict[str, str] | None:
+        """Return the node's cache of logins, or None for a store whose users the run has not created."""
+        return None if isinstance(cluster, Adopted) else self._tokens.setdefault(node, {})
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> KV:
-        client, connect = (
+        return self._open(cluster, node, serializable=options.reads == "stale")
+
+    def _open(self, cluster: Cluster, node: str, *, serializable: bool) -> EtcdKV:
+        return EtcdKV(
             HttpClient(cluster, node, CLIENT_PORT),
-            partial(open_stream, cluster, node, CLIENT_PORT),
+            serializable=serializable,
+            connect=partial(open_stream, cluster, node, CLIENT_PORT),
+            tokens=self._get_tokens(cluster, node),
         )
-        return EtcdKV(client, serializable=options.reads == "stale", connect=connect)
+
+    # --- Replicated
 
     def replicas(self, options: Options) -> Sequence[str]:
         return options.nodes
 
     async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
-        kv = EtcdKV(HttpClient(cluster, node, CLIENT_PORT), serializable=True)
+        """Return the member's keys and, under names in parentheses, the state that keys do not show."""
+        kv = self._open(cluster, node, serializable=True)
         try:
-            return await kv.everything()
+            keys = await kv.everything()
         finally:
             await kv.close()
+        if options.adopted:  # its other clients keep changing the revision
+            return keys
+        status = await self._ask(cluster, node, "kv/range", _ANY_KEY | {"serializable": True})
+        leases = (await self._ask(cluster, node, "lease/leases", {})).get("leases", ())
+        state = {"(revision)": status["header"]["revision"], "(leases)": sorted(one["ID"] for one in leases)}
+        # Versions hash differently, and the hash of an empty store depends on the progress of its compaction.
+        if keys and not options.upgrade_to:
+            with suppress(Expired):  # a 404: older gateways have no route to HashKV
+                hashed = await self._ask(cluster, node, "maintenance/hashkv", {})
+                state["(hash)"] = f"{hashed.get('hash', 0)}, compacted at {hashed.get('compact_revision', 0)}"
+        return keys | {name: Versioned(value, 0) for name, value in state.items()}
 
     def fault_seconds(self, options: Options) -> float:
         return 6.0  # an election takes 1 to 2 s, and as long again each time that votes split
@@ -358,26 +442,32 @@ class Etcd(System):
         return 15.0
 
 
-def _flags(options: Options) -> dict[str, str]:
-    """Its settings as its command line has them."""
+def _node_of(cluster: Cluster, member: Mapping[str, Any]) -> str:
+    """Return a listed member's node. It goes by the address: a member that has never run has no name."""
+    nodes = {f"http://{cluster.address(node)}:{PEER_PORT}": node for node in cluster.nodes}
+    return nodes[member["peerURLs"][0]]
+
+
+def _format_flags(options: Options) -> dict[str, str]:
+    """Return the settings as command-line flags."""
     return {f"--{name.lstrip('-')}": value for name, value in (options.extra or {}).items()}
 
 
 def _skips_fsync(options: Options) -> bool:
-    """Whether `unsafe-no-fsync` is on: as a flag of the agent, in its environment, or as a setting."""
-    words = [*(options.agent or ()), *(f"{name}={value}" for name, value in _flags(options).items())]
+    """Return whether `unsafe-no-fsync` is on: as a flag of the agent, in its environment, or as a setting."""
+    words = [*(options.agent or ()), *(f"{name}={value}" for name, value in _format_flags(options).items())]
     found = [re.fullmatch(r"(?:--?unsafe-no-fsync|ETCD_UNSAFE_NO_FSYNC)(?:=(.*))?", word) for word in words]
     given = [match[1] or "true" for match in found if match]
     return bool(given) and given[-1].lower() in ("1", "t", "true")  # Go's flags: the last one counts
 
 
-def _refusal(options: Options) -> str | None:
-    """What etcd has against these settings, in its own words: it reads them before it tells its version."""
-    flags = [f"{name}={value}" for name, value in _flags(options).items()]
+def _find_flag_error(options: Options) -> str | None:
+    """Return etcd's error for these settings, if any. It parses its flags before it prints its version."""
+    flags = [f"{name}={value}" for name, value in _format_flags(options).items()]
     if not flags:
         return None
-    told = subprocess.run(
+    result = subprocess.run(
         [*(options.agent or ["etcd"]), *flags, "--version"], capture_output=True, text=True, check=False
     )
-    why = (told.stderr or told.stdout).strip().partition("\n")[0]
-    return f"etcd refuses {' '.join(flags)}: {why}" if told.returncode else None
+    why = (result.stderr or result.stdout).strip().partition("\n")[0]
+    return f"etcd refuses {' '.join(flags)}: {why}" if result.returncode else None

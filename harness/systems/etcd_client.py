@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import base64
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
@@ -12,75 +11,81 @@ import msgspec
 
 from splitbrain.harness.history import Versioned
 from splitbrain.harness.systems.clients import NOT_SENT, Indeterminate, Refused
+from splitbrain.harness.systems.etcd_auth import EtcdPermissions
+from splitbrain.harness.systems.etcd_gateway import Expired as Expired
+from splitbrain.harness.systems.etcd_gateway import Gateway, decode, encode, encode_value, prefix_range
 from splitbrain.harness.systems.etcd_watch import WatchStream
 from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.keys import legible
 
 LOCK_SECONDS = 2
-"""A lock is its holder's for so long without a sign. etcd allows no less: it has to outlast an election."""
-
-_NO_SUCH_REVISION = "mvcc: required revision"
-"""In the errors for a compacted and for a future revision."""
+"""The TTL of a lock's lease. It is etcd's minimum, because a lease must outlast an election."""
 
 Connect = Callable[[], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
 
 
-class Expired(Refused):
-    """There is no such lease any more."""
+class EtcdKV(EtcdPermissions):
+    """One client's connection to one member. Values are stored as JSON.
 
+    `connect` opens the connection of a watch. `tokens` is the cache of logins that `Gateway` takes.
+    """
 
-class EtcdKV:
-    """One client's connection to one member. Keys and values travel in base64, values as JSON."""
-
-    def __init__(self, client: HttpClient, *, serializable: bool, connect: Connect | None = None) -> None:
-        self._client = client
+    def __init__(
+        self,
+        client: HttpClient,
+        *,
+        serializable: bool,
+        connect: Connect | None = None,
+        tokens: dict[str, str] | None = None,
+    ) -> None:
+        self._gateway = Gateway(client, tokens)
+        self._call = self._gateway.call
         self._serializable = serializable
         self._connect = connect
-        """Opens the connection of a watch."""
         self._watch: WatchStream | None = None
         self._leases: dict[str, str] = {}
-        """Those that end locks, by key."""
+        """The lease of each lock that this client has tried to take, by key."""
 
     async def read(self, key: str) -> Any:
-        found = await self._range({"key": _encode(key)})
+        found = await self._range({"key": encode(key)})
         return found[key] if found else None
 
     async def write(self, key: str, value: Any) -> None:
-        await self._call("kv/put", {"key": _encode(key), "value": _encode_value(value)})
+        await self._call("kv/put", {"key": encode(key), "value": encode_value(value)})
 
     async def cas(self, key: str, old: Any, new: Any) -> bool:
-        compare = {"key": _encode(key), "result": "EQUAL"}
+        compare = {"key": encode(key), "result": "EQUAL"}
         if old is None:
             compare |= {"target": "VERSION", "version": "0"}
         else:
-            compare |= {"target": "VALUE", "value": _encode_value(old)}
-        put = {"requestPut": {"key": _encode(key), "value": _encode_value(new)}}
+            compare |= {"target": "VALUE", "value": encode_value(old)}
+        put = {"requestPut": {"key": encode(key), "value": encode_value(new)}}
         answer = await self._call("kv/txn", {"compare": [compare], "success": [put]})
         return bool(answer.get("succeeded", False))
 
     async def delete(self, key: str) -> None:
-        await self._call("kv/deleterange", {"key": _encode(key)})
+        await self._call("kv/deleterange", {"key": encode(key)})
 
     async def scan(self, prefix: str) -> dict[str, Any]:
-        return await self._range(_prefix_range(prefix))
+        return await self._range(prefix_range(prefix))
 
     async def read_all(self, keys: Sequence[str]) -> dict[str, Versioned]:
-        ranges = [{"requestRange": {"key": _encode(key), "serializable": self._serializable}} for key in keys]
+        ranges = [{"requestRange": {"key": encode(key), "serializable": self._serializable}} for key in keys]
         answer = await self._call("kv/txn", {"success": ranges})
         found = dict.fromkeys(keys, Versioned(None, 0))
         for response in answer["responses"]:
             for pair in response["response_range"].get("kvs", ()):
-                found[_decode(pair["key"])] = Versioned(_decode_value(pair), int(pair["mod_revision"]))
+                found[decode(pair["key"])] = Versioned(_decode_value(pair), int(pair["mod_revision"]))
         return found
 
     async def write_all(self, values: Mapping[str, Any], versions: Mapping[str, int]) -> bool:
         # The mod_revision of a missing key is 0.
         compares = [
-            {"key": _encode(key), "target": "MOD", "result": "EQUAL", "mod_revision": str(version)}
+            {"key": encode(key), "target": "MOD", "result": "EQUAL", "mod_revision": str(version)}
             for key, version in versions.items()
         ]
         puts = [
-            {"requestPut": {"key": _encode(key), "value": _encode_value(value)}}
+            {"requestPut": {"key": encode(key), "value": encode_value(value)}}
             for key, value in values.items()
         ]
         answer = await self._call("kv/txn", {"compare": compares, "success": puts})
@@ -90,9 +95,9 @@ class EtcdKV:
 
     async def change(self, values: Mapping[str, Any]) -> tuple[int, Sequence[str]]:
         requests = [
-            {"requestDeleteRange": {"key": _encode(key)}}
+            {"requestDeleteRange": {"key": encode(key)}}
             if value is None
-            else {"requestPut": {"key": _encode(key), "value": _encode_value(value)}}
+            else {"requestPut": {"key": encode(key), "value": encode_value(value)}}
             for key, value in values.items()
         ]
         if len(requests) == 1:  # the member has separate code for requests outside a transaction
@@ -110,7 +115,7 @@ class EtcdKV:
         return _revision(answer), changed
 
     async def read_at(self, prefix: str, revision: int | None) -> tuple[int, Mapping[str, Versioned]]:
-        request = _prefix_range(prefix) | {"revision": revision or 0, "serializable": self._serializable}
+        request = prefix_range(prefix) | {"revision": revision or 0, "serializable": self._serializable}
         answer = await self._call("kv/range", request)
         return _revision(answer), _versioned(answer)
 
@@ -121,8 +126,9 @@ class EtcdKV:
         assert self._connect is not None, "this client was made without `connect`"
         self._close_watch()
         watch = self._watch = WatchStream(*await self._connect())
-        keys = _prefix_range(key) if is_prefix else {"key": _encode(key)}
-        watch.send({"create_request": keys | {"start_revision": start or 0, "progress_notify": True}})
+        keys = prefix_range(key) if is_prefix else {"key": encode(key)}
+        options = {"start_revision": start or 0, "progress_notify": True, "prev_kv": True}
+        watch.send({"create_request": keys | options})
         response = await watch.receive()
         if response.get("canceled") or not response.get("created"):
             raise Refused(f"the watch was not created: {response.get('cancel_reason', response)}")
@@ -152,22 +158,57 @@ class EtcdKV:
             self._watch.close()
             self._watch = None
 
-    # --- Locks, as etcd's own library makes them: a key that goes with a lease
+    # --- Ranges
+
+    async def delete_prefix(self, prefix: str) -> tuple[int, Sequence[str]]:
+        answer = await self._call("kv/deleterange", prefix_range(prefix) | {"prev_kv": True})
+        return _revision(answer), [decode(pair["key"]) for pair in answer.get("prev_kvs", ())]
+
+    async def read_page(
+        self, prefix: str, revision: int | None, limit: int
+    ) -> tuple[int, Mapping[str, Versioned], int]:
+        options = {"revision": revision or 0, "limit": limit, "serializable": self._serializable}
+        answer = await self._call("kv/range", prefix_range(prefix) | options)
+        return _revision(answer), _versioned(answer), int(answer.get("count", 0))
+
+    # --- Leases
+
+    async def grant_lease(self, seconds: int) -> tuple[str, float]:
+        answer = await self._call("lease/grant", {"TTL": seconds})
+        return answer["ID"], int(answer["TTL"])
+
+    async def put_leased(self, key: str, value: Any, lease: str) -> None:
+        await self._call("kv/put", {"key": encode(key), "value": encode_value(value), "lease": lease})
+
+    async def renew_lease(self, lease: str) -> None:
+        # The response is a stream. It may have an error, despite its status, before or after the result.
+        line = (await self._gateway.call_raw("lease/keepalive", {"ID": lease})).partition(b"\n")[0]
+        result = msgspec.json.decode(line or b"{}").get("result")
+        if result is None:
+            raise Indeterminate(line.decode(errors="replace") or "the stream ended without a response")
+        if int(result.get("TTL", 0)) <= 0:
+            raise Expired("the lease was not found")
+
+    async def revoke_lease(self, lease: str) -> None:
+        with suppress(Expired):
+            await self._call("lease/revoke", {"ID": lease})
+
+    # --- Locking, as in etcd's own library: a lock is a key with a lease
 
     async def acquire(self, key: str) -> int:
         await self.release(key)
-        lease = (await self._call("lease/grant", {"TTL": LOCK_SECONDS}))["ID"]
+        lease, _ = await self.grant_lease(LOCK_SECONDS)
         self._leases[key] = lease
-        free = {"key": _encode(key), "target": "CREATE", "result": "EQUAL", "create_revision": "0"}
-        put = {"requestPut": {"key": _encode(key), "value": _encode_value(lease), "lease": lease}}
+        free = {"key": encode(key), "target": "CREATE", "result": "EQUAL", "create_revision": "0"}
+        put = {"requestPut": {"key": encode(key), "value": encode_value(lease), "lease": lease}}
         answer = await self._call("kv/txn", {"compare": [free], "success": [put]})
         if not answer.get("succeeded", False):
-            raise Refused("another one has it")
+            raise Refused("another client holds the lock")
         return int(answer["header"]["revision"])
 
     async def use(self, key: str, token: int) -> None:
-        guard = {"key": _encode(key), "target": "CREATE", "result": "EQUAL", "create_revision": str(token)}
-        put = {"requestPut": {"key": _encode(f"{key}/used"), "value": _encode_value(token)}}
+        guard = {"key": encode(key), "target": "CREATE", "result": "EQUAL", "create_revision": str(token)}
+        put = {"requestPut": {"key": encode(f"{key}/used"), "value": encode_value(token)}}
         answer = await self._call("kv/txn", {"compare": [guard], "success": [put]})
         if not answer.get("succeeded", False):
             raise Refused("the lock is lost")
@@ -175,38 +216,21 @@ class EtcdKV:
     async def release(self, key: str) -> None:
         lease = self._leases.pop(key, None)
         if lease is not None:
-            with suppress(Expired):
-                await self._call("lease/revoke", {"ID": lease})
+            await self.revoke_lease(lease)
 
     async def everything(self) -> dict[str, Versioned]:
-        """All keys, with their versions. (From the key of one zero byte to that end means all.)"""
-        request = {"key": _encode("\0"), "range_end": _encode("\0"), "serializable": self._serializable}
+        """Return all keys with their versions. In etcd, the range from "\\0" to "\\0" selects all keys."""
+        request = {"key": encode("\0"), "range_end": encode("\0"), "serializable": self._serializable}
         return _versioned(await self._call("kv/range", request))
 
     async def close(self) -> None:
         self._close_watch()
-        await self._client.close()
+        await self._gateway.close()
 
     async def _range(self, request: dict[str, Any]) -> dict[str, Any]:
         answer = await self._call("kv/range", request | {"serializable": self._serializable})
         pairs: Sequence[dict[str, str]] = answer.get("kvs", ())
-        return {_decode(pair["key"]): _decode_value(pair) for pair in pairs}
-
-    async def _call(self, method: str, request: dict[str, Any]) -> dict[str, Any]:
-        answer = await self._client.request("POST", f"/v3/{method}", msgspec.json.encode(request))
-        if answer.status == 404:
-            raise Expired(answer.text())
-        if answer.status == 400 and _NO_SUCH_REVISION in answer.text():
-            raise Refused(answer.text())
-        if answer.status != 200:
-            # "request timed out", "leader changed", ...: none of them says that it has not happened.
-            raise Indeterminate(f"{answer.status} {answer.text()}")
-        return msgspec.json.decode(answer.body, type=dict[str, Any])
-
-
-def _prefix_range(prefix: str) -> dict[str, Any]:
-    end = prefix[:-1] + chr(ord(prefix[-1]) + 1)
-    return {"key": _encode(prefix), "range_end": _encode(end)}
+        return {decode(pair["key"]): _decode_value(pair) for pair in pairs}
 
 
 def _revision(response: Mapping[str, Any]) -> int:
@@ -215,7 +239,7 @@ def _revision(response: Mapping[str, Any]) -> int:
 
 def _versioned(response: Mapping[str, Any]) -> dict[str, Versioned]:
     return {
-        _decode(pair["key"]): Versioned(_decode_value(pair), int(pair["mod_revision"]))
+        decode(pair["key"]): Versioned(_decode_value(pair), int(pair["mod_revision"]))
         for pair in response.get("kvs", ())
     }
 
@@ -230,21 +254,11 @@ def _notification(response: Mapping[str, Any]) -> dict[str, Any]:
     for event in response.get("events", ()):
         pair = event["kv"]
         value = None if event.get("type") == "DELETE" else _decode_value(pair)
-        events.append([int(pair["mod_revision"]), _decode(pair["key"]), value])
+        events.append([int(pair["mod_revision"]), decode(pair["key"]), value])
+        if previous := event.get("prev_kv"):
+            events[-1].append([_decode_value(previous), int(previous["mod_revision"])])
     return {"events": events} if events else {"progress": _revision(response)}
-
-
-def _encode(text: str) -> str:
-    return base64.b64encode(text.encode()).decode()
-
-
-def _decode(text: str) -> str:
-    return base64.b64decode(text).decode(errors="backslashreplace")
 
 
 def _decode_value(pair: Mapping[str, str]) -> Any:
     return legible(pair.get("value"))  # the gateway omits an empty value
-
-
-def _encode_value(value: Any) -> str:
-    return base64.b64encode(msgspec.json.encode(value)).decode()

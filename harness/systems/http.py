@@ -59,18 +59,24 @@ class HttpClient:
         self._port = port
         self._connection: _Connection | None = None
 
-    async def request(self, method: str, path: str, body: bytes = b"") -> Answer:
+    async def request(
+        self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] | None = None
+    ) -> Answer:
         """Send once. `path` is percent-encoded, with its query.
 
         Raises Refused (not sent) or Indeterminate (sent, and no answer).
         """
         if not path.isascii() or not path.isprintable() or " " in path:
             raise ValueError(f"{path!r} is not percent-encoded")
-        head = f"{method} {path} HTTP/1.1\r\nHost: {self._node}\r\nContent-Length: {len(body)}\r\n\r\n"
+        head = f"{method} {path} HTTP/1.1\r\nHost: {self._node}\r\nContent-Length: {len(body)}\r\n"
+        for name, value in (headers or {}).items():
+            if not f"{name}{value}".isprintable():
+                raise ValueError(f"the header {name!r} has a control character")
+            head += f"{name}: {value}\r\n"
         connection = self._connection
         if connection is None or not connection.is_open():
             connection = self._connection = await self._connect()
-        return await connection.ask(head.encode() + body)
+        return await connection.ask(head.encode() + b"\r\n" + body)
 
     async def _connect(self) -> _Connection:
         connection = _Connection(self._node)

@@ -20,6 +20,7 @@ _NAMING_A_KEY = (
     "write",
     "cas",
     "delete",
+    "put_leased",
     "watch",
     "acquire",
     "use",

@@ -36,14 +36,19 @@ def poll(*notifications):
     return "poll", "", None, "ok", result
 
 
-def check(operations, fresh=True):
+def page(revision, limit, count, **items):
+    result = {"revision": revision, "items": items, "count": count}
+    return "read", "", {"revision": None, "limit": limit}, "ok", result
+
+
+def check(operations, fresh=True, dense=False, node=None):
     """Check operations that run one after another."""
     ops = []
     for number, (f, key, argument, outcome, result) in enumerate(operations):
         process = WATCHER if f in ("watch", "poll") else number
-        ops.append(Op(len(ops), len(ops) * 10**9, "invoke", process, f, key, argument))
-        ops.append(Op(len(ops), len(ops) * 10**9, outcome, process, f, key, result))
-    return Revisions(fresh).check(History(ops))
+        ops.append(Op(len(ops), len(ops) * 10**9, "invoke", process, f, key, argument, node=node))
+        ops.append(Op(len(ops), len(ops) * 10**9, outcome, process, f, key, result, node=node))
+    return Revisions(fresh, dense).check(History(ops))
 
 
 A, B, C = (2, "a", 1), (3, "b", 2), (4, "a", None)
@@ -65,6 +70,15 @@ ANOMALIES = [
     ("partial-revision", [crashed(a=1, b=1), watch(2), poll([A])]),
     ("early-progress", [*WRITES, watch(2), poll([A], {"progress": 3}, [B])]),
     ("early-progress", [*WRITES, watch(2), poll({"progress": 2})]),
+    ("unrequested-progress", [*WRITES, watch(9), poll({"progress": 4})]),
+    (
+        "wrong-previous-value",
+        [write(2, a=1), write(3, a=2), write(4, a=None), watch(4), poll([(*C, (1, 2))])],
+    ),
+    ("wrong-count", [*WRITES[:2], page(3, 1, 1, a=(1, 2))]),
+    ("wrong-count", [*WRITES[:2], page(3, 1, 3, a=(1, 2))]),
+    ("wrong-count", [*WRITES[:2], page(3, 1, 2, a=(1, 2), b=(2, 3))]),
+    ("wrong-state", [*WRITES[:2], page(3, 1, 2, b=(2, 3))]),
     ("needless-cancellation", [*WRITES, watch(3), poll({"oldest": 3})]),
     ("unexpected-change", [write(2, outcome="fail", a=1), watch(2), poll([A])]),
     ("unexpected-change", [watch(2), poll([A]), crashed(a=1)]),
@@ -96,6 +110,31 @@ def test_an_anomaly_is_found_and_named(kind, operations):
     assert (verdict.valid, [one.kind for one in verdict.evidence]) == ("invalid", [kind])
 
 
+@pytest.mark.parametrize(
+    ("kind", "operations"),
+    [
+        ("decreasing-revision", [*WRITES, read(3, a=(1, 2), b=(2, 3))]),
+        ("repeated-write", [write(2, a=1), read(3, a=(1, 3))]),
+    ],
+)
+def test_a_node_that_contradicts_itself_has_a_symptom_of_its_own(kind, operations):
+    assert [one.kind for one in check(operations, node="n1").evidence] == [kind]
+
+
+def test_a_gap_in_dense_revisions_needs_a_crashed_write():
+    gap = [write(2, a=1), write(4, b=2), watch(2), poll([A])]
+    assert check(gap).valid == "valid"
+    assert [one.kind for one in check([*gap, crashed(c=1)], dense=True).evidence] == ["revision-jump"]
+    assert check([crashed(c=1), *gap], dense=True).valid == "valid"
+    assert check([crashed(c=1), *gap, write(6, b=3)], dense=True).valid == "invalid"
+    assert checker_named("revisions:stale,dense") == Revisions(fresh=False, dense=True)
+
+
+def test_a_fault_of_the_store_is_reported_before_those_of_watches():
+    verdict = check([*WRITES, watch(2), poll({"progress": 2}), read(2, a=(1, 2))])
+    assert [one.kind for one in verdict.evidence] == ["stale-read", "early-progress"]
+
+
 def test_two_acknowledged_writes_cannot_share_a_revision():
     assert "shared-revision" in [one.kind for one in check([write(2, a=1), write(2, b=2)]).evidence]
 
@@ -114,9 +153,11 @@ def test_the_evidence_names_the_watch_and_the_change_that_it_missed():
     "operations",
     [
         [*WRITES, watch(2), poll([A])],
+        [*WRITES, watch(4), poll([(*C, (1, 2))])],
+        [*WRITES[:2], crashed(c=1), page(4, 1, 3, a=(1, 2)), watch(2), poll([A])],
         [*WRITES, watch(2, "a"), poll([A], {"progress": 3}, [C])],
         [*WRITES, watch(2), poll([A], {"oldest": 4})],
-        [*WRITES, watch(9), poll({"progress": 4}), watch(None, revision=4), poll([C])],
+        [*WRITES, watch(5), poll({"progress": 4}), watch(None, revision=4), poll([C])],
         [write(2, a=1), crashed(a=None), crashed(b=2), read(3), watch(2), poll([A])],
         [crashed(b=2), write(2, a=1), watch(2), poll([A], {"progress": 2}), poll([B])],
     ],
@@ -157,6 +198,7 @@ class Model:
         self.states = [{}, {}]
         self.log = [[], []]
         self.oldest = 1
+        self.is_dense = seed % 2 == 0
         self.watches = {}
         self.ops = []
 
@@ -197,7 +239,8 @@ class Model:
             keys = random.sample(self.KEYS, random.randint(1, 3))
             return f, None, {key: random.choice((None, len(self.ops))) for key in keys}
         if f == "read":
-            return f, random.choice(("", "a")), random.choice((None, random.randrange(1, len(self.log))))
+            at = random.choice((None, random.randrange(1, len(self.log))))
+            return f, random.choice(("", "a")), random.choice((at, {"revision": at, "limit": 1}))
         if f == "poll" and process in self.watches:
             return f, None, None
         key, start = (
@@ -210,7 +253,7 @@ class Model:
         state = self.states[-1]
         changes = {key: value for key, value in op.value.items() if value is not None or key in state}
         if changes:
-            if self.random.random() < 0.1:  # a revision of another client's keys
+            if not self.is_dense and self.random.random() < 0.1:  # a revision of another client's keys
                 self.states.append(state)
                 self.log.append([])
             revision = len(self.log)
@@ -220,9 +263,10 @@ class Model:
         return {"revision": len(self.log) - 1, "changed": list(changes)}
 
     def read(self, op):
-        revision = self.random.randrange(op.value or 1, len(self.log)) if self.stale else len(self.log) - 1
-        state = self.states[op.value or revision]
-        return {"revision": revision, "items": {k: item for k, item in state.items() if k.startswith(op.key)}}
+        at, limit = op.value.values() if isinstance(op.value, dict) else (op.value, None)
+        revision = self.random.randrange(at or 1, len(self.log)) if self.stale else len(self.log) - 1
+        items = sorted(item for item in self.states[at or revision].items() if item[0].startswith(op.key))
+        return {"revision": revision, "items": dict(items[:limit]), "count": len(items)}
 
     def watch(self, op):
         revision = self.random.randrange(1, len(self.log))  # the node may lag
@@ -236,7 +280,8 @@ class Model:
         end = self.random.randint(min(position, len(self.log)), len(self.log))
         self.watches[op.process] = prefix, max(position, end)
         events = [event for batch in self.log[position:end] for event in batch if event[1].startswith(prefix)]
-        return [*([{"events": events}] if events else []), {"progress": end - 1}]
+        progress = [{"progress": end - 1}] if end >= position else []
+        return [*([{"events": events}] if events else []), *progress]
 
 
 @pytest.mark.parametrize("stale", [False, True])
@@ -244,7 +289,8 @@ class Model:
 def test_a_correct_store_with_crashes_raises_no_alarm(seeds, stale):
     checked = 0
     for seed in seeds:
-        verdict = Revisions(fresh=not stale).check(Model(seed, stale).run())
+        model = Model(seed, stale)
+        verdict = Revisions(fresh=not stale, dense=model.is_dense).check(model.run())
         assert verdict.valid != "invalid", (seed, verdict.summary)
         checked += verdict.valid != "unknown"
     assert checked > 0.9 * len(seeds)

@@ -16,13 +16,20 @@ from splitbrain.harness.history import History, Op
 from splitbrain.harness.store import read_results
 from splitbrain.harness.systems.memory import MemoryKV, _Table
 from splitbrain.harness.worlds import Adopted
-from splitbrain.workloads.revisions import Operations, Revisions, RevisionsChecker, RevisionsClient, Watcher
+from splitbrain.workloads.revisions import (
+    Burst,
+    Operations,
+    Revisions,
+    RevisionsChecker,
+    RevisionsClient,
+    Watcher,
+)
 
 WATCH = Operation("watch", {"prefix": True, "start": None}, "k")
 POLL = Operation("poll", {"pause": 0.0, "progress": False}, "k")
 
 
-def drive(monkeypatch, fault=None):
+def drive(monkeypatch, fault=None, burst=None):
     """Return the history of 3,000 operations on the memory system, one at a time and without waiting."""
     monkeypatch.setattr("splitbrain.workloads.revisions.PAUSE_SECONDS_MAX", 0.0)
     monkeypatch.setattr("splitbrain.workloads.revisions.WAIT_SECONDS", 0.0)
@@ -31,10 +38,10 @@ def drive(monkeypatch, fault=None):
     ops = []
 
     async def run():
-        context, generator = Context.initial(4, 1), Operations((Watcher(),) * 4)
+        context, generator = Context.initial(4, 1), Operations((Watcher(),) * 4, burst=burst)
         context = context.narrow(context.client_mask)
         for _ in range(3000):
-            op, generator = generator.op(context)
+            op, generator = generator.op(context.at(len(ops) * 10**6))
             ops.append(Op(len(ops), len(ops), "invoke", op.process, op.f, op.key, op.value))
             try:
                 kind, value, error = "ok", await clients[op.process].invoke(op), None
@@ -55,6 +62,19 @@ def test_a_correct_store_passes_and_every_feature_is_used(monkeypatch):
     watches = [(begun.value["start"], ended.value) for begun, ended in history.pairs() if begun.f == "watch"]
     starts = Counter("present" if start is None else start > revision + 1 for start, revision in watches)
     assert len(starts) == 3 and min(starts.values()) >= 3, starts
+
+
+def test_a_burst_may_end_with_a_compaction_at_a_delete_and_a_pause(monkeypatch):
+    history = drive(monkeypatch, burst=Burst(1))
+    assert RevisionsChecker(dense=True).check(history).valid == "valid"
+    done = [pair for pair in history.pairs() if pair[0].f in ("write", "compact") and pair[1].type == "ok"]
+    assert any(
+        set(write.value.values()) == {None}
+        and (compact.f, compact.value) == ("compact", written.value["revision"])
+        and following.index - compact.index > 100
+        for (write, written), (compact, _), (following, _) in zip(done, done[1:], done[2:], strict=False)
+        if write.f == "write"
+    )
 
 
 def test_a_store_that_loses_writes_fails(monkeypatch):

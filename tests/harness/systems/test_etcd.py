@@ -90,7 +90,7 @@ async def use_revisions(kv):
     assert await kv.change({"k/b": 3}) == (start + 3, ["k/b"])
     assert await kv.read_at("k/", start + 2) == (start + 3, {"k/b": (2, start + 1)})
     await kv.subscribe("k/a", False, start + 2)
-    assert await receive() == [{"events": [[start + 2, "k/a", None]]}]
+    assert await receive() == [{"events": [[start + 2, "k/a", None, [1, start + 1]]]}]
 
     await kv.compact(start + 3)
     for revision in (start + 2, start + 4):
@@ -99,9 +99,45 @@ async def use_revisions(kv):
     await kv.subscribe("k/", True, start + 1)
     assert await receive() == [{"oldest": start + 3}]
 
+    await kv.change({"k/c": 4})
+    assert await kv.read_page("k/", None, 1) == (start + 4, {"k/b": (3, start + 3)}, 2)
+    assert await kv.delete_prefix("k/") == (start + 5, ["k/b", "k/c"])
+
+
+async def use_leases(kv):
+    lease, ttl = await kv.grant_lease(600)
+    await kv.put_leased("l/a", 1, lease)
+    await kv.renew_lease(lease)
+    assert (ttl, await kv.scan("l/")) == (600, {"l/a": 1})
+    for _ in range(2):
+        await kv.revoke_lease(lease)
+    assert await kv.scan("l/") == {}
+    with pytest.raises(Refused):
+        await kv.renew_lease(lease)
+
+
+async def use_permissions(kv):
+    async def modes():
+        return [mode for mode in "rw" if await kv.try_access("u", "p/a", mode)]
+
+    for _ in range(2):
+        await kv.enable_access_control()
+        await kv.add_user("u")
+        await kv.add_role("r")
+        await kv.assign_role("u", "r", False)
+        await kv.set_permission("r", "p/", "")
+    await kv.assign_role("u", "r", True)
+    for permitted in ("", "r", "w", "", "rw"):
+        await kv.set_permission("r", "p/", permitted)
+        assert await modes() == list(permitted)
+    await kv.remove_role("r")
+    assert await modes() == []
+    await kv.remove_user("u")
+    assert await modes() == []
+
 
 @pytest.mark.skipif(shutil.which("etcd") is None, reason="etcd is not installed")
-def test_a_real_member_serves_revisions_and_watches(tmp_path):
+def test_a_real_member_serves_revisions_leases_and_permissions(tmp_path):
     world, system, options = Netns(), Etcd(), Options(("n1",), servers=1)
 
     async def main():
@@ -113,6 +149,10 @@ def test_a_real_member_serves_revisions_and_watches(tmp_path):
             kv = await system.kv(cluster, options, "n1")
             async with asyncio.timeout(60):
                 await use_revisions(kv)
+                await use_leases(kv)
+                await use_permissions(kv)
+                copy = await system.copy(cluster, options, "n1")  # logs in
+                assert {"p/a", "(revision)", "(leases)"} <= copy.keys()
             await kv.close()
         finally:
             await cluster.close()

@@ -1,0 +1,74 @@
+"""Operations and anomalies, for checkers that name each kind of violation and report the first of each."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from typing import NamedTuple
+
+import msgspec
+
+from splitbrain.checkers._common.describe import slug
+from splitbrain.harness.history import History, Op
+from splitbrain.harness.verdict import Evidence
+
+
+class Call(NamedTuple):
+    """An operation that succeeded or, without `ended`, whose outcome is unknown."""
+
+    begun: Op
+    ended: Op | None
+
+    def __str__(self) -> str:
+        node = f" on {self.begun.node}" if self.begun.node else ""
+        return f"the {self.begun.f} of process {self.begun.process}{node} at {self.begun.time / 1e9:.3f} s"
+
+    def shares_node(self, other: Call) -> bool:
+        return self.begun.node is not None and self.begun.node == other.begun.node
+
+    @property
+    def last_index(self) -> int:
+        return (self.ended or self.begun).index
+
+    @property
+    def last_time(self) -> int:
+        return (self.ended or self.begun).time
+
+
+class Anomaly(NamedTuple):
+    """A violation, with the operations that prove it."""
+
+    kind: str
+    text: str
+    calls: tuple[Call, ...]
+
+    @property
+    def last_index(self) -> int:
+        """The index of the event that completes the proof."""
+        return max(call.last_index for call in self.calls)
+
+
+def first_of_each_kind(anomalies: Iterable[Anomaly]) -> list[Evidence]:
+    """Return the first anomaly of each kind as evidence, in the given order."""
+    first: dict[str, Anomaly] = {}
+    for anomaly in anomalies:
+        first.setdefault(anomaly.kind, anomaly)
+    return [
+        Evidence(
+            kind=slug(kind),
+            summary=f"{kind.capitalize()}: {text}.",
+            operations=sorted({event.index for call in calls for event in call if event is not None}),
+            details={"kind": kind},
+        )
+        for kind, text, calls in first.values()
+    ]
+
+
+@contextmanager
+def locate_errors(history: History, begun: Op) -> Iterator[None]:
+    """Turn an error in parsing an operation into a ValueError that names its file and line."""
+    try:
+        yield
+    except (ValueError, msgspec.ValidationError) as error:
+        place = f"{history.source}:{history.line(begun.index)}"
+        raise ValueError(f"{place}: this {begun.f} cannot be checked: {error}") from error

@@ -1,0 +1,188 @@
+"""Leases with keys: the keys exist while their lease is kept alive, and are deleted together when it ends.
+
+Operations (the key of all but `read` is the lease's name, which is granted once)
+    grant   {"ttl": seconds, "keys": [key, ...]} -> {"ttl": the granted seconds}; it also creates the keys
+    renew   restarts the TTL
+    revoke  ends the lease
+    read    -> the keys that exist; it must be linearizable
+Verifies
+    that a read shows all of a lease's keys or none, that it shows none after a revocation, and that deleted
+    keys do not return. A lease that was kept alive does not expire early. It counts as kept alive while each
+    renewal is acknowledged within the TTL from the start of the one before. It expired early if its keys are
+    gone within half of the TTL after the start of such a renewal: renewals need not pass through consensus,
+    so the other half is an allowance for a leader that is being deposed. With `grace`, the keys are gone that
+    long after the TTL, counted from the last renewal or the last heal.
+Does not verify
+    that a renewal is refused only if the lease has ended; when a lease expires whose renewals have lapsed.
+Crashed operations
+    A crashed grant may have created some keys, which must only expire. A crashed renewal may extend the
+    lease, and a crashed revocation may end it, at any later time.
+Algorithm and source
+    One pass over the reads for each lease. https://etcd.io/docs/v3.6/learning/api/#lease-api.
+Complexity
+    O(leases x reads).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+import msgspec
+
+from splitbrain.checkers._common.calls import Anomaly, Call, first_of_each_kind, locate_errors
+from splitbrain.harness.faults.timeline import last_heal_ns
+from splitbrain.harness.history import History
+from splitbrain.harness.verdict import Verdict
+
+_EARLY = "early expiry"
+_OVERDUE = "overdue expiry"
+
+
+class _Grant(msgspec.Struct):
+    ttl: float
+    keys: frozenset[str] = frozenset()
+
+
+class _Read(NamedTuple):
+    call: Call
+    keys: frozenset[str]
+
+
+@dataclass(slots=True)
+class _Lease:
+    grant: Call
+    keys: frozenset[str]
+    ttl_ns: int
+    renewals: list[Call] = field(default_factory=list)
+    revocations: list[Call] = field(default_factory=list)
+
+    def __str__(self) -> str:
+        return f"lease {self.grant.begun.key}"
+
+
+@dataclass(frozen=True, slots=True)
+class Leases:
+    """The checker. Its evidence is the first anomaly of each kind."""
+
+    grace: float | None = None
+    """The seconds after its TTL within which a lease must expire; None for no bound."""
+    has_steady_clocks: bool = True
+    """Whether the nodes' clocks ran true. If not, an early or overdue expiry is `allowed`."""
+
+    @property
+    def name(self) -> str:
+        return "leases"
+
+    def check(self, history: History) -> Verdict:
+        try:
+            leases, reads = _parse(history)
+        except ValueError as error:
+            return Verdict(checker=self.name, valid="unknown", summary=f"{error}.")
+        healed = last_heal_ns(history)
+        granted = [lease for lease in leases if lease.grant.ended is not None]
+        anomalies = [one for lease in granted for one in _check_keys(lease, reads)]
+        if self.grace is not None and healed is not None:
+            grace_ns = int(self.grace * 1e9)
+            anomalies += (one for lease in leases for one in _check_expiry(lease, reads, healed, grace_ns))
+        anomalies.sort(key=lambda one: one.last_index)
+        violations = [a for a in anomalies if self.has_steady_clocks or a.kind not in (_EARLY, _OVERDUE)]
+        evidence = first_of_each_kind(violations or anomalies)
+        renewals = sum(call.ended is not None for lease in leases for call in lease.renewals)
+        details = {"leases": len(granted), "renewals": renewals, "reads": len(reads)}
+        if anomalies:
+            return Verdict(
+                checker=self.name,
+                valid="invalid" if violations else "allowed",
+                outcome="liveness" if {one.kind for one in violations} == {_OVERDUE} else "safety",
+                summary=evidence[0].summary + ("" if violations else " Clock faults allow that."),
+                evidence=evidence,
+                details=details,
+            )
+        if not granted or not any(read.keys for read in reads):
+            summary = "There is nothing to check: no read showed the key of a lease."
+            return Verdict(checker=self.name, valid="unknown", summary=summary, details=details)
+        summary = f"{len(reads)} reads agree with {len(granted)} leases and their {renewals} renewals."
+        return Verdict(checker=self.name, valid="valid", summary=summary, details=details)
+
+
+def _parse(history: History) -> tuple[list[_Lease], list[_Read]]:
+    """Return the leases, and the reads in the order of their invocation. Raises ValueError."""
+    leases: dict[object, _Lease] = {}
+    reads: list[_Read] = []
+    for begun, ended in history.pairs():
+        if ended is not None and ended.type == "fail":
+            continue
+        call = Call(begun, ended if ended is not None and ended.type == "ok" else None)
+        with locate_errors(history, begun):
+            if begun.f == "read" and call.ended is not None:
+                reads.append(_Read(call, msgspec.convert(call.ended.value, frozenset[str])))
+            elif begun.f == "grant":
+                if begun.key in leases:
+                    raise ValueError("its lease was granted before")
+                asked = msgspec.convert(begun.value, _Grant)
+                ttl = asked.ttl if call.ended is None else msgspec.convert(call.ended.value, _Grant).ttl
+                leases[begun.key] = _Lease(call, asked.keys, int(ttl * 1e9))
+            elif begun.f in ("renew", "revoke"):
+                if (lease := leases.get(begun.key)) is None:
+                    raise ValueError("its lease was not granted")
+                (lease.renewals if begun.f == "renew" else lease.revocations).append(call)
+    return list(leases.values()), reads
+
+
+def _check_keys(lease: _Lease, reads: Sequence[_Read]) -> Iterator[Anomaly]:
+    """Find the first read that misrepresents a granted lease, and whether the lease ended early."""
+    revocations = [call for call in lease.revocations if call.ended is not None]
+    revoked = min(revocations, key=lambda call: call.last_index, default=None)
+    gone: Call | None = None  # of the reads without the keys, the one that completed first
+    for call, keys in reads:
+        if call.begun.index < lease.grant.last_index:
+            continue
+        shown = sorted(lease.keys & keys)
+        if not shown:
+            gone = call if gone is None or call.last_index < gone.last_index else gone
+        elif revoked is not None and revoked.last_index < call.begun.index:
+            text = f"{call} shows {shown[0]}, although {revoked} had ended {lease}"
+            yield Anomaly("key outlives its lease", text, (revoked, call))
+            break
+        elif gone is not None and gone.last_index < call.begun.index:
+            text = f"{call} shows {shown[0]} of {lease}, although {gone} had found it deleted"
+            yield Anomaly("resurrected key", text, (gone, call))
+            break
+        elif len(shown) < len(lease.keys):
+            text = f"{call} shows {shown[0]} of {lease}, but not {min(lease.keys - keys)}"
+            yield Anomaly("partial expiry", text, (lease.grant, call))
+            break
+    if gone is None or any(call.begun.index < gone.last_index for call in lease.revocations):
+        return
+    last = _find_last_timely_renewal(lease)
+    if gone.last_time < last.begun.time + lease.ttl_ns // 2:
+        text = (
+            f"{gone} found the keys of {lease} deleted, although the lease was kept alive without a lapse "
+            f"until {last}, with a TTL of {lease.ttl_ns / 1e9:g} s"
+        )
+        yield Anomaly(_EARLY, text, (lease.grant, last, gone))
+
+
+def _find_last_timely_renewal(lease: _Lease) -> Call:
+    """Return the last renewal, or else the grant, up to which the lease cannot have expired."""
+    last = lease.grant
+    for call in sorted((one for one in lease.renewals if one.ended), key=lambda one: one.last_index):
+        if call.last_time >= last.begun.time + lease.ttl_ns:
+            break
+        last = max(last, call, key=lambda one: one.begun.time)
+    return last
+
+
+def _check_expiry(lease: _Lease, reads: Sequence[_Read], healed: int, grace_ns: int) -> Iterator[Anomaly]:
+    """Find the first read that shows a key long after its lease should have expired."""
+    since = max(healed, *(call.last_time for call in (lease.grant, *lease.renewals)))
+    for call, keys in reads:
+        if call.begun.time > since + lease.ttl_ns + grace_ns and (shown := lease.keys & keys):
+            text = (
+                f"{call} shows {min(shown)}, although {lease} has a TTL of {lease.ttl_ns / 1e9:g} s, "
+                f"and there was neither a renewal nor a fault after {since / 1e9:.3f} s"
+            )
+            yield Anomaly(_OVERDUE, text, (lease.grant, call))
+            return

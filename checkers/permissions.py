@@ -1,0 +1,184 @@
+"""Role-based access control: every node permits exactly what the current roles and permissions allow.
+
+Operations
+    assign  {"user", "role"} gives a role to a user
+    permit  {"role", "prefix", "modes": "r", "w", "rw" or ""} replaces a role's permission for a key prefix
+    remove  {"user", "role"} takes a role from a user; {"user"} or {"role"} alone deletes it for good
+    access  of a key, {"user", "mode": "r" or "w"} -> whether the system permitted it
+Verifies
+    that an access is permitted only if a role of the user may have allowed it at some time during the access,
+    and denied only if no role certainly allowed it all that time. At first no user has a role, and no role
+    has a permission.
+Does not verify
+    that accesses which overlap one change agree on when it took effect; that the assignment and the
+    permission which explain an access held at the same moment.
+Crashed operations
+    A crashed change may take effect at any later time, so its value stays possible.
+Algorithm and source
+    Each assignment and each permission is a regular register: an access sees a value that was not
+    overwritten before it began (L. Lamport, "On interprocess communication", 1986).
+Complexity
+    O(accesses x changes to the roles of their user).
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Literal, NamedTuple
+
+import msgspec
+
+from splitbrain.checkers._common.calls import Anomaly, Call, first_of_each_kind, locate_errors
+from splitbrain.harness.history import History
+from splitbrain.harness.verdict import Validity, Verdict
+
+
+class _Assign(msgspec.Struct):
+    user: str
+    role: str
+
+
+class _Permit(msgspec.Struct):
+    role: str
+    prefix: str
+    modes: Literal["r", "w", "rw", ""]
+
+
+class _Request(msgspec.Struct):
+    user: str
+    mode: Literal["r", "w"]
+
+
+class _Access(NamedTuple):
+    call: Call
+    key: str
+    request: _Request
+    is_permitted: bool
+
+
+class _Change(NamedTuple):
+    """A write to a register. An assignment or a role that exists passes on all modes: "rw"."""
+
+    call: Call
+    modes: str
+
+
+_Register = list[_Change]
+
+
+class _Knowledge(NamedTuple):
+    """What a register, or a chain of them, says about one access."""
+
+    may_allow: bool
+    may_deny: bool
+    changes: tuple[Call, ...]
+    """The changes that the access may have seen."""
+
+
+@dataclass(frozen=True, slots=True)
+class Permissions:
+    """The checker. Its evidence is the first anomaly of each kind."""
+
+    @property
+    def name(self) -> str:
+        return "permissions"
+
+    def check(self, history: History) -> Verdict:
+        try:
+            policy = _Policy(history)
+        except ValueError as error:
+            return Verdict(checker=self.name, valid="unknown", summary=f"{error}.")
+        evidence = first_of_each_kind(one for access in policy.accesses for one in policy.check(access))
+        permitted = sum(access.is_permitted for access in policy.accesses)
+        denied = len(policy.accesses) - permitted
+        valid: Validity = "valid"
+        summary = f"{permitted} permitted and {denied} denied accesses agree with the roles and permissions."
+        if evidence:
+            valid, summary = "invalid", evidence[0].summary
+        elif not policy.accesses:
+            valid, summary = "unknown", "There is nothing to check: no access was permitted or denied."
+        details = {"permitted": permitted, "denied": denied}
+        return Verdict(checker=self.name, valid=valid, summary=summary, evidence=evidence, details=details)
+
+
+class _Policy:
+    """The changes and accesses of a history. Raises ValueError at an operation of another format."""
+
+    def __init__(self, history: History) -> None:
+        self.accesses: list[_Access] = []
+        self._roles: defaultdict[str, dict[str, _Register]] = defaultdict(dict)
+        """The assignments, by user and role."""
+        self._permissions: defaultdict[str, dict[str, _Register]] = defaultdict(dict)
+        """By role and prefix."""
+        self._removals: defaultdict[tuple[str, str], _Register] = defaultdict(list)
+        """By ("user", name) or ("role", name)."""
+        for begun, ended in history.pairs():
+            if ended is None or ended.type != "fail":
+                with locate_errors(history, begun):
+                    self._add(Call(begun, ended if ended is not None and ended.type == "ok" else None))
+
+    def _add(self, call: Call) -> None:
+        argument = call.begun.value
+        match call.begun.f:
+            case "assign":
+                assign = msgspec.convert(argument, _Assign)
+                self._roles[assign.user].setdefault(assign.role, []).append(_Change(call, "rw"))
+            case "permit":
+                permit = msgspec.convert(argument, _Permit)
+                change = _Change(call, permit.modes)
+                self._permissions[permit.role].setdefault(permit.prefix, []).append(change)
+            case "remove":
+                names = msgspec.convert(argument, dict[Literal["user", "role"], str])
+                if len(names) == 2:
+                    self._roles[names["user"]].setdefault(names["role"], []).append(_Change(call, ""))
+                else:
+                    for subject in names.items():
+                        self._removals[subject].append(_Change(call, ""))
+            case "access" if call.ended is not None:
+                key, request = msgspec.convert(call.begun.key, str), msgspec.convert(argument, _Request)
+                self.accesses.append(_Access(call, key, request, msgspec.convert(call.ended.value, bool)))
+
+    def check(self, access: _Access) -> Iterator[Anomaly]:
+        chains = list(self._find_chains(access))
+        verb = "read" if access.request.mode == "r" else "write"
+        what = f"{access.request.user} to {verb} {access.key}"
+        if access.is_permitted and not any(chain.may_allow for chain in chains):
+            changes = [call for chain in chains for call in chain.changes]
+            text = f"{access.call} permitted {what}, which none of the user's roles allowed at the time"
+            yield Anomaly("unauthorized access", text, (*changes, access.call))
+        elif not access.is_permitted and (chain := next((one for one in chains if not one.may_deny), None)):
+            grants = " and ".join(map(str, chain.changes))
+            text = f"{access.call} did not permit {what}, although {grants} had allowed it"
+            yield Anomaly("wrongful denial", text, (*chain.changes, access.call))
+
+    def _find_chains(self, access: _Access) -> Iterator[_Knowledge]:
+        """Yield what is known of each way from the user, through a role, to a prefix of the key."""
+        user = access.request.user
+        for role, assignment in self._roles[user].items():
+            for prefix, permission in self._permissions[role].items():
+                if access.key.startswith(prefix):
+                    links = [
+                        _read(self._removals["user", user], "rw", access),
+                        _read(self._removals["role", role], "rw", access),
+                        _read(assignment, "", access),
+                        _read(permission, "", access),
+                    ]
+                    yield _Knowledge(
+                        all(link.may_allow for link in links),
+                        any(link.may_deny for link in links),
+                        tuple(call for link in links for call in link.changes),
+                    )
+
+
+def _read(register: _Register, initial: str, access: _Access) -> _Knowledge:
+    """Return what the access may have seen of a register, whose changes are in the order of invocation."""
+    begun = [change for change in register if change.call.begun.index < access.call.last_index]
+    done = [one.call for one in begun if one.call.ended and one.call.last_index < access.call.begun.index]
+    overwritten_before = done[-1].begun.index if done else -1
+    visible = [one for one in begun if not one.call.ended or one.call.last_index > overwritten_before]
+    allows = {access.request.mode in change.modes for change in visible}
+    if not done:
+        allows.add(access.request.mode in initial)
+    return _Knowledge(True in allows, False in allows, tuple(change.call for change in visible))

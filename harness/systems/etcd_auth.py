@@ -1,0 +1,73 @@
+"""etcd's users and roles: https://etcd.io/docs/v3.6/op-guide/authentication/rbac/."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from splitbrain.harness.systems.clients import Indeterminate
+from splitbrain.harness.systems.etcd_gateway import (
+    PASSWORD,
+    ROOT,
+    Denied,
+    Gateway,
+    encode,
+    encode_value,
+    prefix_range,
+)
+
+_PERMISSION_TYPES = {"r": "READ", "w": "WRITE", "rw": "READWRITE"}
+
+
+class EtcdPermissions:
+    """The part of etcd's client that implements `Permissions`."""
+
+    _gateway: Gateway
+
+    async def enable_access_control(self) -> None:
+        await self.add_user(ROOT)
+        await self.add_role(ROOT)
+        await self.assign_role(ROOT, ROOT, True)
+        await self._gateway.call("auth/enable", {})
+
+    async def add_user(self, user: str) -> None:
+        await self._ensure("user/add", {"name": user, "password": PASSWORD}, "already exists")
+
+    async def remove_user(self, user: str) -> None:
+        await self._ensure("user/delete", {"name": user}, "user name not found")
+
+    async def add_role(self, role: str) -> None:
+        await self._ensure("role/add", {"name": role}, "already exists")
+
+    async def remove_role(self, role: str) -> None:
+        await self._ensure("role/delete", {"role": role}, "role name not found")
+
+    async def assign_role(self, user: str, role: str, is_assigned: bool) -> None:
+        if is_assigned:
+            await self._gateway.call("auth/user/grant", {"user": user, "role": role})
+        else:
+            await self._ensure("user/revoke", {"name": user, "role": role}, "is not granted")
+
+    async def set_permission(self, role: str, prefix: str, modes: str) -> None:
+        if modes:
+            permission = {"permType": _PERMISSION_TYPES[modes], **prefix_range(prefix)}
+            await self._gateway.call("auth/role/grant", {"name": role, "perm": permission})
+        else:
+            await self._ensure("role/revoke", {"role": role, **prefix_range(prefix)}, "is not granted")
+
+    async def try_access(self, user: str, key: str, mode: str) -> bool:
+        try:
+            if mode == "r":
+                await self._gateway.call("kv/range", {"key": encode(key)}, user)
+            else:
+                await self._gateway.call("kv/put", {"key": encode(key), "value": encode_value(user)}, user)
+        except Denied:
+            return False
+        return True
+
+    async def _ensure(self, method: str, request: dict[str, Any], already_done: str) -> None:
+        """Make a change, and accept the error by which etcd says that there was nothing to change."""
+        try:
+            await self._gateway.call(f"auth/{method}", request)
+        except Indeterminate as error:
+            if already_done not in str(error):
+                raise

@@ -1,0 +1,109 @@
+"""Requests to one etcd member, over its JSON gateway. Keys and values travel in base64."""
+
+from __future__ import annotations
+
+import base64
+from typing import Any
+
+import msgspec
+
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.http import Answer, HttpClient
+
+ROOT = "root"
+"""The name of the administrator and of its role. etcd requires both before it enables authentication."""
+PASSWORD = "splitbrain"
+"""The password of every user that a run creates."""
+
+_NEEDS_LOGIN = (
+    "user name is empty",
+    "invalid auth token",
+    "revision of auth store is old",
+    "revision in header is old",
+)
+"""Errors for a request that was rejected because its token is missing or out of date."""
+_LOGINS_MAX = 3
+_NO_SUCH_REVISION = "mvcc: required revision"
+"""In the errors for a compacted and for a future revision."""
+_DENIED = ("permission denied", "authentication failed")
+
+
+class Expired(Refused):
+    """The lease does not exist any more."""
+
+
+class Denied(Refused):
+    """The user lacks the permission, or does not exist."""
+
+
+class Gateway:
+    """One connection, which logs in when the member demands it.
+
+    `tokens` caches the token of each user, and may be shared. With None, the connection never logs in.
+    """
+
+    def __init__(self, client: HttpClient, tokens: dict[str, str] | None = None) -> None:
+        self._client = client
+        self._tokens = tokens
+
+    async def call(self, method: str, request: Any, user: str = ROOT) -> dict[str, Any]:
+        """Send a request such as "kv/put", and return the decoded response."""
+        return msgspec.json.decode(await self.call_raw(method, request, user), type=dict[str, Any])
+
+    async def call_raw(self, method: str, request: Any, user: str = ROOT) -> bytes:
+        """Send a request, and return the body of the response. Raises Refused or Indeterminate."""
+        for _ in range(_LOGINS_MAX):
+            response = await self._post(method, request, (self._tokens or {}).get(user))
+            if response.status == 200 or not any(error in response.text() for error in _NEEDS_LOGIN):
+                return _get_body(response)
+            if self._tokens is None:
+                break
+            self._tokens[user] = await self._log_in(user)
+        raise Refused(response.text())
+
+    async def close(self) -> None:
+        await self._client.close()
+
+    async def _log_in(self, user: str) -> str:
+        try:
+            body = _get_body(await self._post("auth/authenticate", {"name": user, "password": PASSWORD}))
+        except Indeterminate as error:  # the caller's own request is not under way
+            raise Refused(f"{user} cannot log in: {error}") from error
+        return str(msgspec.json.decode(body)["token"])
+
+    async def _post(self, method: str, request: Any, token: str | None = None) -> Answer:
+        headers = {"Authorization": token} if token else None
+        return await self._client.request("POST", f"/v3/{method}", msgspec.json.encode(request), headers)
+
+
+def _get_body(response: Answer) -> bytes:
+    """Return the body of a successful response, or raise the exception that its error justifies."""
+    if response.status == 200:
+        return response.body
+    text = response.text()
+    if response.status == 404:
+        raise Expired(text)
+    if any(error in text for error in _DENIED):
+        raise Denied(text)
+    if response.status == 400 and _NO_SUCH_REVISION in text:
+        raise Refused(text)
+    # "request timed out", "leader changed" and the like do not prove that the request had no effect.
+    raise Indeterminate(f"{response.status} {text}")
+
+
+def prefix_range(prefix: str) -> dict[str, Any]:
+    """Return the fields of a request that select all keys with the prefix."""
+    end = prefix[:-1] + chr(ord(prefix[-1]) + 1)
+    return {"key": encode(prefix), "range_end": encode(end)}
+
+
+def encode(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
+
+
+def decode(text: str) -> str:
+    return base64.b64decode(text).decode(errors="backslashreplace")
+
+
+def encode_value(value: Any) -> str:
+    return base64.b64encode(msgspec.json.encode(value)).decode()

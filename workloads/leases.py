@@ -1,0 +1,174 @@
+"""Leases with keys: clients grant leases, keep them alive for a while, and read which keys exist.
+
+Each lease ends in one of two ways: a client revokes it, or the renewals stop. Most leases are renewed through
+one node, as a real client's are, and the others through any node. The final reads wait for all to expire.
+
+`checkers.leases` describes the operations.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from splitbrain.checkers.leases import Leases as LeasesChecker
+from splitbrain.harness import generator as gen
+from splitbrain.harness.faults.kinds import CLOCK
+from splitbrain.harness.generator import PENDING, Context, Generator, Operation, Source, Step
+from splitbrain.harness.history import Op
+from splitbrain.harness.systems import Options, System, clients
+from splitbrain.harness.systems.clients import KV, Indeterminate, Refused
+from splitbrain.harness.test import Checker, Client, Test, Workload
+from splitbrain.harness.worlds import Cluster
+from splitbrain.workloads._checkers import common_checkers
+
+ROOT = "leases/"
+TTL_SECONDS = (2, 3)
+LEASES_MAX = 12
+"""How many leases are kept alive at a time."""
+LIFETIME_SECONDS = (0.0, 0.5, 2.0, 8.0, 15.0)
+"""For how long a lease is renewed."""
+RENEWAL_SECONDS = 0.35
+GRANT_SHARE = 0.15
+"""The share of grants among the operations of a thread that has no lease to renew."""
+PINNED_SHARE = 0.75
+"""The share of leases that are renewed through one node."""
+FINAL_SECONDS = 25.0
+"""How long the final reads wait for the last key to expire."""
+FINAL_INTERVAL_SECONDS = 0.25
+
+
+class Leases(Workload):
+    """A lease's keys exist while it is kept alive, and are deleted together when it ends."""
+
+    name = "leases"
+
+    def generator(self, test: Test) -> Source:
+        return Operations(len(test.nodes))
+
+    def long_fault_seconds(self, system: System, options: Options) -> float:
+        return max(TTL_SECONDS) + 2.0  # an election, and then a whole TTL
+
+    def final_generator(self, test: Test) -> Source:
+        reads = gen.delay(FINAL_INTERVAL_SECONDS, UntilEmpty())
+        return gen.time_limit(FINAL_SECONDS, gen.each_thread(reads))
+
+    def probe(self) -> Operation:
+        return Operation("read")
+
+    async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
+        methods = "grant_lease", "put_leased", "renew_lease", "revoke_lease", "scan"
+        return LeasesClient(await test.kv(cluster, node, *methods))
+
+    def checkers(self, test: Test) -> Sequence[Checker]:
+        grace = test.system.recovery_bound(test.options)
+        return LeasesChecker(grace, CLOCK.name not in test.nemesis.kinds), *common_checkers(test)
+
+
+class LeasesClient:
+    """Implements `harness.test.Client`. The value of a renewal and of a revocation is the lease's ID."""
+
+    def __init__(self, client: Any) -> None:
+        self._kv: KV = client
+        self._leases: clients.Leases = client
+        self.close = client.close
+
+    async def invoke(self, operation: Operation) -> Any:
+        match operation.f:
+            case "read":
+                return sorted(await self._kv.scan(ROOT))
+            case "grant":
+                return await self._grant(operation.value["ttl"], operation.value["keys"])
+            case "renew":
+                await self._leases.renew_lease(operation.value)
+            case "revoke":
+                await self._leases.revoke_lease(operation.value)
+            case _:
+                raise ValueError(f"no such operation on leases: {operation.f}")
+        return operation.value
+
+    async def _grant(self, seconds: int, keys: Sequence[str]) -> dict[str, Any]:
+        lease, ttl = await self._leases.grant_lease(seconds)
+        try:
+            for key in keys:
+                await self._leases.put_leased(key, 1, lease)
+        except Refused as error:
+            raise Indeterminate(f"granted, but a key was not created: {error}") from error
+        return {"id": lease, "ttl": ttl}
+
+
+class Held(msgspec.Struct, frozen=True):
+    """A lease that the generator keeps alive. Times are in nanoseconds since the run began."""
+
+    name: int
+    id: str
+    node: int | None
+    """The number of the node through which it is renewed; None for any."""
+    renew_at: int
+    end_at: int
+    is_revoked_at_end: bool
+
+
+class Operations(msgspec.Struct, frozen=True):
+    """An endless generator: a thread renews or revokes a lease that is due, and otherwise grants or reads."""
+
+    nodes: int
+    held: tuple[Held, ...] = ()
+    """The lease that was renewed last is at the end."""
+    grants: int = 0
+
+    def op(self, context: Context) -> Step:
+        process, now, random = context.some_free_process(), context.time, context.random
+        if not isinstance(process, int):
+            return PENDING
+        held = [lease for lease in self.held if now < lease.end_at or lease.is_revoked_at_end]
+        node, grants = self._node_of(context, process), self.grants
+        due = next((one for one in held if one.renew_at <= now and one.node in (node, None)), None)
+        if due is not None:
+            held.remove(due)
+            if now < due.end_at:
+                held.append(replace(due, renew_at=now + gen.nanoseconds(RENEWAL_SECONDS)))
+            operation = Operation("renew" if now < due.end_at else "revoke", due.id, due.name, process, now)
+        elif len(held) < LEASES_MAX and random.random() < GRANT_SHARE:
+            keys = [f"{ROOT}{grants}{letter}" for letter in "abc"[: random.randint(1, 3)]]
+            asked = {"ttl": random.choice(TTL_SECONDS), "keys": keys}
+            operation, grants = Operation("grant", asked, grants, process, now), grants + 1
+        else:
+            operation = Operation("read", None, None, process, now)
+        return operation, replace(self, held=tuple(held), grants=grants)
+
+    def update(self, context: Context, event: Op) -> Generator:
+        if event.type != "ok" or event.f != "grant":
+            return self
+        assert isinstance(event.key, int) and isinstance(event.process, int)
+        random = context.random
+        lease = Held(
+            name=event.key,
+            id=event.value["id"],
+            node=self._node_of(context, event.process) if random.random() < PINNED_SHARE else None,
+            renew_at=event.time,
+            end_at=event.time + gen.nanoseconds(random.choice(LIFETIME_SECONDS)),
+            is_revoked_at_end=random.random() < 0.5,
+        )
+        return replace(self, held=(*self.held, lease))
+
+    def _node_of(self, context: Context, process: int) -> int:
+        return process % context.concurrency % self.nodes
+
+
+class UntilEmpty(msgspec.Struct, frozen=True):
+    """A generator of reads that ends when one has found no key."""
+
+    is_done: bool = False
+
+    def op(self, context: Context) -> Step:
+        if self.is_done:
+            return None
+        process = context.some_free_process()
+        return PENDING if process is None else (Operation("read", None, None, process, context.time), self)
+
+    def update(self, context: Context, event: Op) -> Generator:
+        return UntilEmpty(is_done=True) if event.type == "ok" and not event.value else self
