@@ -29,7 +29,6 @@ from splitbrain.harness.systems.clients import NOT_SENT, Ranges, Refused, Revisi
 from splitbrain.harness.test import SINGLE_KEYS, Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Adopted, Cluster, SetupError
 from splitbrain.workloads._checkers import common_checkers
-from splitbrain.workloads._freshness import has_fresh_reads
 from splitbrain.workloads._settled import once_settled
 
 ROOT = "rev/"
@@ -71,7 +70,7 @@ class Revisions(Workload):
 
     name = "revisions"
     rate = 300.0
-    models = SINGLE_KEYS
+    models = SINGLE_KEYS | {f"{model},dense" for model in SINGLE_KEYS}
 
     def generator(self, test: Test) -> Source:
         random = test.random("revisions")
@@ -101,8 +100,9 @@ class Revisions(Workload):
         return RevisionsClient(await test.kv(cluster, node, *methods))
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        is_dense = getattr(test.system, "has_dense_revisions", False)
-        return RevisionsChecker(fresh=has_fresh_reads(test), dense=is_dense), *common_checkers(test)
+        model = (test.promise and test.promise.model) or "linearizable"
+        is_fresh = model.startswith("linearizable") and test.options.reads != "stale"
+        return RevisionsChecker(is_fresh, dense=model.endswith(",dense")), *common_checkers(test)
 
 
 class RevisionsClient:

@@ -139,7 +139,7 @@ def _check_real_time(calls: Calls, *, fresh: bool) -> Iterator[Anomaly]:
         needs_new_revision = bool(write.changed) or write.call.ended is None
         floor, witness = anywhere.before(write.call)
         if witness is not None and revision < floor + needs_new_revision:
-            yield _went_back(_DECREASING, write.call, revision, witness, floor)
+            yield _describe_regression(_DECREASING, write.call, revision, witness, floor)
     nodes = {read.call.begun.node for read in calls.reads if fresh} - {None}
     by_node = {node: _Highest([one for one in seen if one[1].begun.node == node]) for node in nodes}
     for read in calls.reads:
@@ -147,7 +147,7 @@ def _check_real_time(calls: Calls, *, fresh: bool) -> Iterator[Anomaly]:
         for kind, highest in ((_DECREASING, by_node.get(read.call.begun.node)), (_STALE_READ, anywhere)):
             floor, witness = (0, None) if highest is None else highest.before(read.call)
             if witness is not None and read.revision < floor:
-                yield _went_back(kind, read.call, read.revision, witness, floor)
+                yield _describe_regression(kind, read.call, read.revision, witness, floor)
                 break
 
 
@@ -157,7 +157,7 @@ class _Highest:
     def __init__(self, seen: Iterable[tuple[int, Call]]) -> None:
         ordered = sorted(seen, key=lambda one: one[1].last_index)
         self._ends = [call.last_index for _, call in ordered]
-        self._highest = list(accumulate(ordered, lambda one, other: other if other[0] > one[0] else one))
+        self._highest = list(accumulate(ordered, _pick_higher))
 
     def before(self, call: Call) -> tuple[int, Call | None]:
         """Return the highest revision when `call` began, and the operation that had returned it."""
@@ -165,7 +165,11 @@ class _Highest:
         return self._highest[place - 1] if place else (0, None)
 
 
-def _went_back(kind: str, call: Call, revision: int, witness: Call, floor: int) -> Anomaly:
+def _pick_higher(one: tuple[int, Call], other: tuple[int, Call]) -> tuple[int, Call]:
+    return other if other[0] > one[0] else one
+
+
+def _describe_regression(kind: str, call: Call, revision: int, witness: Call, floor: int) -> Anomaly:
     text = f"{call} got revision {revision}, but {witness} had got revision {floor} before it began"
     return Anomaly(kind, text, (witness, call))
 

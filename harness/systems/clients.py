@@ -102,7 +102,7 @@ class Revisioned(Protocol):
     """A client of a store that keeps past versions and streams changes, as etcd does, for `revisions`.
 
     A revision is a positive number that identifies one write to the store. Revisions may have gaps, unless
-    the adapter sets `has_dense_revisions = True`. A client has at most one watch at a time.
+    the promise's model is like "linearizable,dense". A client has at most one watch at a time.
     """
 
     async def change(self, values: Mapping[str, Any]) -> tuple[int, Sequence[str]]:

@@ -5,14 +5,18 @@ It is in no distribution: who has the binary puts it on PATH as `consul`, or say
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from random import Random
 from typing import Any
+from urllib.parse import quote
 
 import msgspec
 
 from splitbrain.harness.systems import MembershipBounds, Options, Promise, consul_promises
-from splitbrain.harness.systems.consul_client import ConsulKV
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.consul_client import ConsulKV, checked
+from splitbrain.harness.systems.consul_search import SEARCH_SPACE
 from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.known import Known, lacking
 from splitbrain.harness.systems.proconsul import HTTP_PORT, SLACK, Proconsul, detection, leaderless
@@ -66,6 +70,29 @@ class _KV(ConsulKV):
         # Consul checks a lock delay before it commits an acquire, and calls the delay "not bulletproof".
         return await self._timed_session(seconds, {"LockDelay": "0s"})
 
+    # --- Leases: a lease is a session that deletes its keys
+
+    async def grant_lease(self, seconds: int) -> tuple[str, float]:
+        return await self._timed_session(seconds, {"LockDelay": "0s", "Behavior": "delete"}), seconds
+
+    async def put_leased(self, key: str, value: Any, lease: str) -> None:
+        if not await self._put(f"/v1/kv/{quote(key)}?acquire={lease}", value):
+            raise Refused("another session holds the key")
+
+    async def renew_lease(self, lease: str) -> None:
+        response = await self._client.request("PUT", f"/v1/session/renew/{lease}")
+        checked(response, resent=response.status != 404)
+
+    async def revoke_lease(self, lease: str) -> None:
+        checked(await self._client.request("PUT", f"/v1/session/destroy/{lease}"))
+        # A server that does not know the session yet acknowledges the request without committing it.
+        try:
+            response = checked(await self._client.request("GET", f"/v1/session/info/{lease}?consistent"))
+        except Refused as error:
+            raise Indeterminate(f"the revocation could not be confirmed: {error}") from error
+        if msgspec.json.decode(response.body):
+            raise Indeterminate("the session still exists")
+
 
 class Consul(Proconsul):
     """One datacenter or several of Consul agents."""
@@ -73,6 +100,8 @@ class Consul(Proconsul):
     name = "consul"
     packages = ()
     _kv_type = _KV
+    search_space = SEARCH_SPACE
+    operations = ("reload", "snapshot")
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
         return consul_promises.of_consul(options, self._known_bounds(options))
@@ -88,7 +117,18 @@ class Consul(Proconsul):
         return {}
 
     def files(self, record: str) -> Sequence[str]:
-        return ("raft/raft.db",) if record == "log" else ("**",)
+        return ("raft/raft.db", "raft/wal/*.wal") if record == "log" else ("**",)
+
+    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+        if operation != "snapshot":
+            await super().operate(cluster, options, node, operation)
+            return
+        client = HttpClient(cluster, node, HTTP_PORT)
+        try:
+            async with asyncio.timeout(2):  # with `stale`, a follower saves its own state
+                checked(await client.request("GET", "/v1/snapshot?stale"))
+        finally:
+            await client.close()
 
     def _program(self, cluster: Cluster, options: Options, node: str) -> Sequence[str]:
         return ["consul"]

@@ -28,7 +28,7 @@ _TRANSACTIONAL = ("append", "wr", "bank", "long-fork")
 _CONSUL_SOURCES: Mapping[str, str] = {
     **dict.fromkeys(("register", "set", "session", "cross-dc"), CONSISTENCY),
     **dict.fromkeys(_TRANSACTIONAL, _page("api-docs/txn")),
-    **dict.fromkeys(("lock", "mutex", "leader", "gossip"), SESSIONS),
+    **dict.fromkeys(("lock", "mutex", "leader", "leases", "gossip"), SESSIONS),
     "semaphore": SEMAPHORES,
     "watch": _page("api-docs/features/blocking"),
     "events": _page("commands/event"),
@@ -68,6 +68,10 @@ def of_proconsul(options: Options, bounds: MembershipBounds | None, window: floa
 def of_consul(options: Options, bounds: MembershipBounds | None) -> dict[str, Promise]:
     """Return Consul's promises: proconsul's, without what Consul's documentation does not say."""
     promised = _promises(options, bounds, None)
+    if options.reads == "consistent" and options.datacenters == 1:
+        promised["leases"] = Promise(
+            "A session lasts for at least its TTL after each renewal. When it ends, its keys are deleted."
+        )
     unpromised = ["events", "gossip", "coordinates"]
     if "discovery_max_stale" in (options.upgraded().extra or {}):  # any server may execute a prepared query
         unpromised.append("failover")

@@ -126,7 +126,6 @@ class Etcd(System):
     settings = None
     """Any flag of etcd's command line, without the dashes."""
     search_space = SEARCH_SPACE
-    has_dense_revisions = True
 
     # Properties, because a subclass may not call this class's constructor.
 
@@ -163,7 +162,9 @@ class Etcd(System):
             "set": Promise(keys, GUARANTEES, single, lag),
             "session": Promise(keys, GUARANTEES, single),
             **dict.fromkeys(("append", "wr", "bank", "long-fork"), Promise(transactions, GUARANTEES, model)),
-            "revisions": Promise(f"{keys}. {WATCHES}", "etcd documentation, API guarantees", single),
+            "revisions": Promise(
+                f"{keys}. {WATCHES}", "etcd documentation, API guarantees", f"{single},dense"
+            ),
             "lock": LOCKS,
             "mutex": MUTEX,
             "permissions": PERMISSIONS,

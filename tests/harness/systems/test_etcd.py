@@ -60,7 +60,7 @@ def test_the_gateway_omits_an_empty_value() -> None:
 
 @pytest.mark.parametrize(("reads", "model"), [("consistent", "linearizable"), ("stale", "consistent-prefix")])
 def test_the_promise_of_revisions_follows_the_reads(reads, model):
-    assert Etcd().promises(Options(("n1",), servers=1, reads=reads))["revisions"].model == model
+    assert Etcd().promises(Options(("n1",), servers=1, reads=reads))["revisions"].model == f"{model},dense"
 
 
 @pytest.mark.parametrize("end", [b"", b"0\r\n\r\n", b'd\r\n{"error":{}}\n\r\n', b"not a chunk\r\n"])
