@@ -29,7 +29,7 @@ from random import Random
 from splitbrain.impl.raft import Config, InvariantViolation
 from splitbrain.impl.raft.types import MILLISECOND_NS
 from splitbrain.impl.simulation.raft.invariants import PropertyViolated
-from splitbrain.impl.simulation.raft.settings import Faults, Load, Setting, swarm
+from splitbrain.impl.simulation.raft.settings import Faults, Load, Setting, draw_swarm_setting
 from splitbrain.impl.simulation.raft.simulation import Simulation
 
 CHUNK = 50
@@ -81,7 +81,7 @@ def go_through(faults: str, seeds: range) -> Tally:
     duration_ns, within_ns = (15_000, 20_000) if faults == "windows" else (2_000, 5_000)
     start = time.process_time()
     for seed in seeds:
-        setting = WINDOWS if faults == "windows" else swarm(Random(f"{seed} swarm"))
+        setting = WINDOWS if faults == "windows" else draw_swarm_setting(Random(f"{seed} swarm"))
         simulation = Simulation(seed, setting)
         try:
             simulation.run(duration_ns * MILLISECOND_NS)

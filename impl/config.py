@@ -74,10 +74,8 @@ class DnsConfig:
     def service_ttl(self, service: str) -> int:
         if service in self.service_ttls:
             return self.service_ttls[service]
-        beginnings = [
-            name for name in self.service_ttls if name[-1:] == "*" and service.startswith(name[:-1])
-        ]
-        return self.service_ttls[max(beginnings, key=len)] if beginnings else 0
+        prefixes = [name for name in self.service_ttls if name[-1:] == "*" and service.startswith(name[:-1])]
+        return self.service_ttls[max(prefixes, key=len)] if prefixes else 0
 
 
 @dataclass(frozen=True, kw_only=True)

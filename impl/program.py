@@ -202,7 +202,7 @@ def _handle_signals(agent: Agent, api: HttpServer) -> None:
     ending: list[asyncio.Task[None]] = []
     reading: set[asyncio.Task[None]] = set()
 
-    async def end(leave: bool) -> None:
+    async def shut_down(leave: bool) -> None:
         try:
             async with asyncio.timeout(STOP_SECONDS):
                 await agent.hand_over()
@@ -212,11 +212,11 @@ def _handle_signals(agent: Agent, api: HttpServer) -> None:
             log.warning("leaving took too long")
         await agent.stop(leave=False)
 
-    def received(number: signal.Signals, leave: bool) -> None:
+    def on_stop_signal(number: signal.Signals, leave: bool) -> None:
         if ending:
             os._exit(128 + number)
         log.info("caught %s: %s", number.name, "leaving" if leave else "stopping")
-        ending.append(loop.create_task(end(leave)))
+        ending.append(loop.create_task(shut_down(leave)))
 
     async def reload() -> None:
         try:
@@ -224,11 +224,11 @@ def _handle_signals(agent: Agent, api: HttpServer) -> None:
         except RequestFailed as error:
             log.error("%s", error)
 
-    def hung_up() -> None:
+    def on_sighup() -> None:
         task = loop.create_task(reload())
         reading.add(task)
         task.add_done_callback(reading.discard)
 
-    loop.add_signal_handler(signal.SIGHUP, hung_up)
-    loop.add_signal_handler(signal.SIGINT, received, signal.SIGINT, agent.config.leave_on_interrupt)
-    loop.add_signal_handler(signal.SIGTERM, received, signal.SIGTERM, agent.config.leave_on_terminate)
+    loop.add_signal_handler(signal.SIGHUP, on_sighup)
+    loop.add_signal_handler(signal.SIGINT, on_stop_signal, signal.SIGINT, agent.config.leave_on_interrupt)
+    loop.add_signal_handler(signal.SIGTERM, on_stop_signal, signal.SIGTERM, agent.config.leave_on_terminate)

@@ -163,23 +163,23 @@ class SystemDisk:
 
     def append(self, name: str, data: bytes) -> None:
         path = self._path(name)
-        with _naming(path):
-            _write_all(self._descriptor(name, path, os.O_CREAT), data)
+        with _add_path_to_errors(path):
+            _write_all(self._get_descriptor(name, path, os.O_CREAT), data)
 
     def truncate(self, name: str, size: int) -> None:
         os.truncate(self._path(name), size)
 
     def remove(self, name: str) -> None:
         path = self._path(name)
-        self._forget(name)
+        self._close_descriptor(name)
         self._listed.discard(name)
         path.unlink()
 
     async def sync(self, name: str) -> None:
         path = self._path(name)
         # Duplicate the descriptor, so that it stays valid if the file is closed meanwhile.
-        with _naming(path):
-            own = os.dup(self._descriptor(name, path))
+        with _add_path_to_errors(path):
+            own = os.dup(self._get_descriptor(name, path))
         await asyncio.to_thread(self._flush, path, own, name not in self._listed)
         self._listed.add(name)
 
@@ -187,7 +187,7 @@ class SystemDisk:
         path = self._path(name)
         # Always in the top directory, which is the only one searched for leftovers.
         temporary = self._directory / f".{path.name}.{next(self._temporary_numbers)}.tmp"
-        self._forget(name)  # The cached descriptor would refer to the old file.
+        self._close_descriptor(name)  # The cached descriptor would refer to the old file.
         await asyncio.to_thread(self._write_and_rename, temporary, path, data)
         self._listed.add(name)
 
@@ -209,7 +209,7 @@ class SystemDisk:
         os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
         return descriptor
 
-    def _descriptor(self, name: str, path: Path, create: int = 0) -> int:
+    def _get_descriptor(self, name: str, path: Path, create: int = 0) -> int:
         descriptor = self._descriptors.get(name)
         if descriptor is None:
             if create:
@@ -218,14 +218,14 @@ class SystemDisk:
             self._descriptors[name] = descriptor
         return descriptor
 
-    def _forget(self, name: str) -> None:
+    def _close_descriptor(self, name: str) -> None:
         descriptor = self._descriptors.pop(name, None)
         if descriptor is not None:
             os.close(descriptor)
 
     def _flush(self, path: Path, descriptor: int, with_directory: bool) -> None:
         try:
-            with _naming(path):
+            with _add_path_to_errors(path):
                 os.fdatasync(descriptor)
         finally:
             os.close(descriptor)
@@ -235,7 +235,7 @@ class SystemDisk:
     def _write_and_rename(self, temporary: Path, path: Path, data: bytes) -> None:
         _make_directory(path.parent)
         try:
-            with _naming(path):
+            with _add_path_to_errors(path):
                 descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
                 try:
                     _write_all(descriptor, data)
@@ -254,7 +254,7 @@ class SystemNetwork:
 
     async def listen(self, factory: Callable[[], asyncio.Protocol], address: Address) -> SystemListener:
         loop = asyncio.get_running_loop()
-        with _naming_address(address):
+        with _add_address_to_errors(address):
             if address[0].startswith(UNIX):
                 path = address[0].removeprefix(UNIX)
                 _remove_unused_socket(path)
@@ -263,13 +263,13 @@ class SystemNetwork:
             server = await loop.create_server(
                 factory, *address, family=_family(address), backlog=LISTEN_BACKLOG
             )
-        _bound_silence(server.sockets[0])  # Accepted connections inherit the options.
+        _enable_keepalive(server.sockets[0])  # Accepted connections inherit the options.
         return SystemListener(server)
 
     async def connect(self, factory: Callable[[], asyncio.Protocol], address: Address) -> asyncio.Transport:
         loop = asyncio.get_running_loop()
         transport, _ = await loop.create_connection(factory, *address, family=_family(address))
-        _bound_silence(transport.get_extra_info("socket"))
+        _enable_keepalive(transport.get_extra_info("socket"))
         return transport
 
     async def datagrams(
@@ -280,7 +280,7 @@ class SystemNetwork:
         try:
             bound.setblocking(False)
             bound.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, DATAGRAM_RECEIVE_BUFFER_BYTES)
-            with _naming_address(address):
+            with _add_address_to_errors(address):
                 bound.bind(address)
             transport, _ = await asyncio.get_running_loop().create_datagram_endpoint(factory, sock=bound)
         except BaseException:
@@ -323,7 +323,7 @@ def _remove_unused_socket(path: str) -> None:
 
 
 @contextlib.contextmanager
-def _naming_address(address: Address) -> Iterator[None]:
+def _add_address_to_errors(address: Address) -> Iterator[None]:
     try:
         yield
     except OSError as error:
@@ -332,7 +332,7 @@ def _naming_address(address: Address) -> Iterator[None]:
         raise OSError(error.errno, f"cannot listen on {where}: {why}") from error
 
 
-def _bound_silence(stream: socket.socket) -> None:
+def _enable_keepalive(stream: socket.socket) -> None:
     if hasattr(socket, "TCP_USER_TIMEOUT"):  # Linux
         stream.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
         stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, IDLE_S_MAX)
@@ -346,7 +346,7 @@ def system_ports(disk: SystemDisk) -> Ports:
 
 
 @contextlib.contextmanager
-def _naming(path: Path) -> Iterator[None]:
+def _add_path_to_errors(path: Path) -> Iterator[None]:
     """Add `path` to an OSError from the enclosed calls, whose errors on descriptors have no file name."""
     try:
         yield
@@ -370,7 +370,7 @@ def _make_directory(directory: Path) -> None:
 
 
 def _flush_directory(directory: Path) -> None:
-    with _naming(directory):
+    with _add_path_to_errors(directory):
         descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         try:
             os.fsync(descriptor)

@@ -48,17 +48,17 @@ class _Rules:
         self._lengths = {resource: sorted(some, reverse=True) for resource, some in lengths.items()}
         """The lengths of each resource's prefixes, longest first."""
 
-    def granted(self, resource: Resource, name: str) -> Access | None:
+    def granted_access(self, resource: Resource, name: str) -> Access | None:
         """Return the access that the most specific rule grants for `name`, or None if no rule matches."""
-        granted = self.exact.get((resource, name))
-        return self.by_prefix(resource, name) if granted is None else granted
+        granted_access = self.exact.get((resource, name))
+        return self.access_by_prefix(resource, name) if granted_access is None else granted_access
 
-    def by_prefix(self, resource: Resource, name: str) -> Access | None:
+    def access_by_prefix(self, resource: Resource, name: str) -> Access | None:
         for length in self._lengths.get(resource, ()):
             if length <= len(name):
-                granted = self.prefixes.get((resource, name[:length]))
-                if granted is not None:
-                    return granted
+                granted_access = self.prefixes.get((resource, name[:length]))
+                if granted_access is not None:
+                    return granted_access
         return None
 
 
@@ -78,28 +78,28 @@ class Authority:
     def may(self, access: Access, resource: Resource, name: str = "") -> bool:
         """Return whether the token has `access` to the resource. `name` applies only to named resources."""
         if resource in CASELESS and (self._has_capitals or name != name.lower()):
-            granted = self._caseless.granted(resource, name.lower())
-            if granted is not None and granted < access:
+            granted_access = self._caseless.granted_access(resource, name.lower())
+            if granted_access is not None and granted_access < access:
                 return False
-        granted = self._rules.granted(resource, name)
-        if granted is not None:
-            return granted >= access
+        granted_access = self._rules.granted_access(resource, name)
+        if granted_access is not None:
+            return granted_access >= access
         if resource in ("mesh", "peering"):
             return self.may(access, "operator")
         return self._default_allows and resource != "acl"
 
     def may_write_tree(self, prefix: str) -> bool:
         """Return whether the token may write every possible key under `prefix`."""
-        granted = self._rules.by_prefix("key", prefix)
-        if granted is None:
-            granted = Access.WRITE if self._default_allows else Access.DENY
+        granted_access = self._rules.access_by_prefix("key", prefix)
+        if granted_access is None:
+            granted_access = Access.WRITE if self._default_allows else Access.DENY
         below = (
             access
             for known in (self._rules.exact, self._rules.prefixes)
             for (resource, name), access in known.items()
             if resource == "key" and name.startswith(prefix)
         )
-        return granted is Access.WRITE and all(access is Access.WRITE for access in below)
+        return granted_access is Access.WRITE and all(access is Access.WRITE for access in below)
 
     def require(self, access: Access, resource: Resource, name: str = "") -> None:
         """Raise Denied unless the token has `access` to the resource."""
@@ -118,7 +118,7 @@ class Authority:
         )
 
 
-class Unlimited(Authority):
+class AllowAll(Authority):
     """An authority that allows everything, for agents with ACLs disabled."""
 
     def __init__(self) -> None:
@@ -131,4 +131,4 @@ class Unlimited(Authority):
         return True
 
 
-UNLIMITED = Unlimited()
+UNLIMITED = AllowAll()

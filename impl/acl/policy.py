@@ -39,21 +39,21 @@ PlainResource = Literal["acl", "keyring", "mesh", "operator", "peering"]
 Resource = NamedResource | PlainResource
 
 
-class _Words(NamedTuple):
+class _GoNames(NamedTuple):
     """The Go type and field names with which Consul's error messages print a rule."""
 
     kind: str
     name: str
 
 
-_NAMED: Mapping[NamedResource, _Words] = {
-    "agent": _Words("AgentRule", "Node"),
-    "key": _Words("KeyRule", "Prefix"),
-    "node": _Words("NodeRule", "Name"),
-    "service": _Words("ServiceRule", "Name"),
-    "session": _Words("SessionRule", "Node"),
-    "event": _Words("EventRule", "Event"),
-    "query": _Words("PreparedQueryRule", "Prefix"),
+_NAMED: Mapping[NamedResource, _GoNames] = {
+    "agent": _GoNames("AgentRule", "Node"),
+    "key": _GoNames("KeyRule", "Prefix"),
+    "node": _GoNames("NodeRule", "Name"),
+    "service": _GoNames("ServiceRule", "Name"),
+    "session": _GoNames("SessionRule", "Node"),
+    "event": _GoNames("EventRule", "Event"),
+    "query": _GoNames("PreparedQueryRule", "Prefix"),
 }
 _ENTERPRISE = ("key", "node", "service")
 
@@ -78,72 +78,78 @@ class PolicyError(ValueError):
 def parse(text: str) -> tuple[Rule, ...]:
     """Parse a policy into its rules. Raises PolicyError with Consul's message."""
     try:
-        said = {key.lower(): value for key, value in hcl.parse(text).items()}
+        attributes = {key.lower(): value for key, value in hcl.parse(text).items()}
     except hcl.HclError as error:
-        raise _unreadable(str(error)) from None
-    named = (rule for resource in _NAMED for rule in _named_rules(resource, said))
+        raise _parse_error(str(error)) from None
+    named = (rule for resource in _NAMED for rule in _parse_named_rules(resource, attributes))
     # Use Consul's order, which decides which error is reported first.
-    return (*_plain_rules(said, "acl"), *named, *_plain_rules(said, "keyring", "operator", "mesh", "peering"))
+    return (
+        *_parse_plain_rules(attributes, "acl"),
+        *named,
+        *_parse_plain_rules(attributes, "keyring", "operator", "mesh", "peering"),
+    )
 
 
-def _unreadable(why: str) -> PolicyError:
+def _parse_error(why: str) -> PolicyError:
     return PolicyError(f"Failed to parse ACL rules: {why}")
 
 
-def _plain_rules(said: Mapping[str, Any], *resources: PlainResource) -> Iterator[Rule]:
+def _parse_plain_rules(attributes: Mapping[str, Any], *resources: PlainResource) -> Iterator[Rule]:
     for resource in resources:
-        level = _text(said.get(resource, ""), resource)
+        level = _require_string(attributes.get(resource, ""), resource)
         if level:
-            access = _access(level)
+            access = _parse_access(level)
             if access is None or access is Access.LIST:
-                raise PolicyError(f"Invalid {resource} policy: {_quoted(level)}")
+                raise PolicyError(f"Invalid {resource} policy: {_quote(level)}")
             yield Rule(resource, "", False, access)
 
 
-def _named_rules(resource: NamedResource, said: Mapping[str, Any]) -> Iterator[Rule]:
+def _parse_named_rules(resource: NamedResource, attributes: Mapping[str, Any]) -> Iterator[Rule]:
     for key in (resource, f"{resource}_prefix"):
-        blocks = said.get(key, [])
+        blocks = attributes.get(key, [])
         if not isinstance(blocks, list) or not all(isinstance(block, dict) for block in blocks):
-            raise _unreadable(f'{key}: expected a name and an object, as in {key} "x" {{ policy = "read" }}')
+            raise _parse_error(f'{key}: expected a name and an object, as in {key} "x" {{ policy = "read" }}')
         for name, rules in ((name, rules) for block in blocks for name, rules in block.items()):
             # A block without a label is treated as if its attribute's name were the label.
             for rule in rules if isinstance(rules, list) else [{name: rules}]:
                 if not isinstance(rule, dict):
-                    raise _unreadable(f"{key}.{name}: expected an object")
-                yield Rule(resource, name, key != resource, _named_access(resource, key, name, rule))
+                    raise _parse_error(f"{key}.{name}: expected an object")
+                yield Rule(resource, name, key != resource, _parse_named_access(resource, key, name, rule))
 
 
-def _named_access(resource: NamedResource, key: str, name: str, rule: Mapping[str, Any]) -> Access:
-    said = {field.lower(): value for field, value in rule.items()}
-    level = _text(said.get("policy", ""), f"{key}.{name}.policy")
-    access = _access(level)
+def _parse_named_access(resource: NamedResource, key: str, name: str, rule: Mapping[str, Any]) -> Access:
+    attributes = {field.lower(): value for field, value in rule.items()}
+    level = _require_string(attributes.get("policy", ""), f"{key}.{name}.policy")
+    access = _parse_access(level)
     intentions = (
-        _text(said.get("intentions", ""), f"{key}.{name}.intentions") if resource == "service" else ""
+        _require_string(attributes.get("intentions", ""), f"{key}.{name}.intentions")
+        if resource == "service"
+        else ""
     )
-    shown = f"&acl.{_NAMED[resource].kind}{{{_NAMED[resource].name}:{_quoted(name)}, Policy:{_quoted(level)}"
-    shown += f", Intentions:{_quoted(intentions)}" if resource == "service" else ""
+    shown = f"&acl.{_NAMED[resource].kind}{{{_NAMED[resource].name}:{_quote(name)}, Policy:{_quote(level)}"
+    shown += f", Intentions:{_quote(intentions)}" if resource == "service" else ""
     shown += ", EnterpriseRule:acl.EnterpriseRule{}}" if resource in _ENTERPRISE else "}"
     if access is None or (access is Access.LIST and resource != "key"):
         raise PolicyError(f"Invalid {key} policy: {shown}")
-    if intentions and _access(intentions) in (None, Access.LIST):
+    if intentions and _parse_access(intentions) in (None, Access.LIST):
         raise PolicyError(f"Invalid {key} intentions policy: {shown}")
     return access
 
 
-def _text(value: Any, key: str) -> str:
+def _require_string(value: Any, key: str) -> str:
     if isinstance(value, str):
         return value
     if isinstance(value, int) and not isinstance(value, bool):
         return str(value)
-    raise _unreadable(f"{key}: expected a text")
+    raise _parse_error(f"{key}: expected a text")
 
 
-def _access(level: str) -> Access | None:
+def _parse_access(level: str) -> Access | None:
     return {"deny": Access.DENY, "read": Access.READ, "list": Access.LIST, "write": Access.WRITE}.get(
         level.lower()
     )
 
 
-def _quoted(text: str) -> str:
+def _quote(text: str) -> str:
     escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n").replace("\t", "\\t")
     return f'"{escaped}"'

@@ -47,7 +47,7 @@ def sentence(part: type) -> str:
     return re.sub(r"^[0-9]+[^.]*\. ", "", words)
 
 
-def agent(name: str) -> AgentFactory:
+def make_agent_factory(name: str) -> AgentFactory:
     """Return a factory of agents that have the bug `name`."""
     part = known()[name]
     if issubclass(part, Agent):

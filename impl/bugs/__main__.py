@@ -13,7 +13,7 @@ from splitbrain.impl.program import program as agent_program
 
 def program(arguments: Sequence[str]) -> Program:
     """Return the agent with the bug `arguments[0]`, for the simulator (`harness.worlds.sim.programs`)."""
-    return agent_program(list(arguments[1:]), bugs.agent(arguments[0]))
+    return agent_program(list(arguments[1:]), bugs.make_agent_factory(arguments[0]))
 
 
 def run(arguments: Sequence[str]) -> int:
@@ -25,7 +25,7 @@ def run(arguments: Sequence[str]) -> int:
     if arguments[0] not in bugs.known():
         sys.stderr.write(f"no bug {arguments[0]!r}: without arguments all are listed\n")
         return USAGE_ERROR
-    return main(list(arguments[1:]), agent=bugs.agent(arguments[0]))
+    return main(list(arguments[1:]), agent=bugs.make_agent_factory(arguments[0]))
 
 
 if __name__ == "__main__":

@@ -28,7 +28,7 @@ class KeepsNoLockDelay(StateMachine):
         return super().apply(index, data)
 
 
-class Wall:
+class WallAsMonotonicClock:
     """A faulty clock that uses the wall clock as its monotonic clock."""
 
     def __init__(self, clock: Clock) -> None:
@@ -48,7 +48,7 @@ class EndsSessionsByTheWallClock(Agent):
     async def start(self) -> None:
         await super().start()
         if self._leadership is not None:
-            self._leadership.clock = Wall(self._leadership.clock)
+            self._leadership.clock = WallAsMonotonicClock(self._leadership.clock)
 
 
 class FreesNothing(StateMachine):
@@ -73,7 +73,7 @@ class ForgetsWhatIsGone(StateMachine):
         return result
 
 
-class _TellsOnce(Local):
+class _LocalWithoutRetry(Local):
     async def _sync(self) -> bool:
         try:
             return await super()._sync()
@@ -86,7 +86,7 @@ class NeverRepairs(Agent):
 
     def __init__(self, *parts: Any, **others: Any) -> None:
         super().__init__(*parts, **others)
-        self.local.__class__ = _TellsOnce
+        self.local.__class__ = _LocalWithoutRetry
 
 
 class TakesTheDeadForAlive(Agent):

@@ -32,47 +32,49 @@ class RefutesFromItsOwnIncarnation(Gossip):
 class ForgetsLaterDeaths(Gossip):
     """64. The higher incarnation of a dead member is not recorded, so older messages revive it."""
 
-    def _dead(self, news: Dead) -> None:
-        node = self._table.get(news.node)
-        if node is None or not node.gone:
-            super()._dead(news)
+    def _handle_dead(self, update: Dead) -> None:
+        node = self._table.get(update.node)
+        if node is None or not node.is_gone:
+            super()._handle_dead(update)
 
 
 class BelievesOldLife(Gossip):
     """65. Alive overrides suspect and dead at the same incarnation."""
 
-    def _alive_is_news(self, node: Node, news: Alive) -> bool:
-        return news.incarnation >= node.incarnation
+    def _is_newer_alive(self, node: Node, update: Alive) -> bool:
+        return update.incarnation >= node.incarnation
 
 
 class BuriesByHearsay(Gossip):
     """71. A member that a push/pull peer reports dead is marked dead without being suspected first."""
 
     def _merge_dead(self, state: NodeState) -> None:
-        self._dead(Dead(state.incarnation, state.name, self.name))
+        self._handle_dead(Dead(state.incarnation, state.name, self.name))
 
 
 class TakesLeavingForFailing(Gossip):
     """73. A member that leaves is marked as failed."""
 
-    def _dead(self, news: Dead) -> None:
-        super()._dead(Dead(news.incarnation, news.node, self.name if news.node != self.name else news.node))
+    def _handle_dead(self, update: Dead) -> None:
+        super()._handle_dead(
+            Dead(update.incarnation, update.node, self.name if update.node != self.name else update.node)
+        )
 
-    def _leave_intent(self, intent: LeaveIntent) -> bool:
-        return intent.node == self.name and super()._leave_intent(intent)
+    def _handle_leave_intent(self, intent: LeaveIntent) -> bool:
+        return intent.node == self.name and super()._handle_leave_intent(intent)
 
 
 class LetsNamesBeTaken(Gossip):
     """77. A name can be claimed from a new address while its owner is alive."""
 
-    def _may_move(self, node: Node) -> bool:
+    def _can_reclaim_name(self, node: Node) -> bool:
         return True
 
 
 class NeverLetsNamesMove(Gossip):
     """77. A name cannot move to a new address after its owner has left."""
 
-    def _may_move(self, node: Node) -> bool:
+    def _can_reclaim_name(self, node: Node) -> bool:
         return False
 
 
@@ -82,7 +84,7 @@ class NeverLetsNamesMove(Gossip):
 class NoIndirectProbes(Gossip):
     """67. There are no indirect probes."""
 
-    def _indirect_probe(self, probe: _Probe) -> None:
+    def _send_indirect_pings(self, probe: _Probe) -> None:
         pass
 
 
@@ -98,9 +100,9 @@ class ProbesAtRandom(Gossip):
 class TakesAnyAck(Gossip):
     """68. Any ack completes the current probe, even an ack for another probe."""
 
-    def _take_ack(self, ack: Ack) -> None:
+    def _receive_ack(self, ack: Ack) -> None:
         sequence = ack.sequence if self._probe is None else self._probe.sequence
-        super()._take_ack(Ack(sequence))
+        super()._receive_ack(Ack(sequence))
 
 
 class NeverDoubtsItself(Gossip):
@@ -113,15 +115,17 @@ class NeverDoubtsItself(Gossip):
 class RestartsSuspicions(Gossip):
     """70. Each confirmation of a suspicion restarts its timer."""
 
-    def _suspect(self, news: Suspect) -> None:
-        trial = self._trials.get(news.node)
-        before = 0 if trial is None else trial.suspicion.confirmations
-        super()._suspect(news)
-        node = self._table.get(news.node)
-        if trial is not None and node is not None and trial.suspicion.confirmations > before:
-            trial.suspicion._start_ns = self._now
-            trial.timer.cancel()
-            trial.timer = self._timers.at(trial.suspicion.deadline_ns, partial(self._convict, node))
+    def _handle_suspect(self, update: Suspect) -> None:
+        pending = self._suspicion_timers.get(update.node)
+        before = 0 if pending is None else pending.suspicion.confirmations
+        super()._handle_suspect(update)
+        node = self._table.get(update.node)
+        if pending is not None and node is not None and pending.suspicion.confirmations > before:
+            pending.suspicion._start_ns = self._now
+            pending.timer.cancel()
+            pending.timer = self._timers.call_at(
+                pending.suspicion.deadline_ns, partial(self._on_suspicion_timeout, node)
+            )
 
 
 # ---- Broadcasts

@@ -36,11 +36,11 @@ from splitbrain.impl.raft.progress import Progress
 class RepliesToVotesBeforeSync(Raft):
     """1. The reply to a vote request is sent before term and vote are on disk."""
 
-    def _when_synced(self, message: Message) -> None:
+    def _send_when_synced(self, message: Message) -> None:
         if isinstance(message, VoteReply):
             self._send_now.append(message)
         else:
-            super()._when_synced(message)
+            super()._send_when_synced(message)
 
 
 class ForgetsVotes(Raft):
@@ -61,14 +61,14 @@ class ForgetsVotes(Raft):
 class VotesTwice(Raft):
     """3. Votes are not recorded, so every candidate in a term gets one."""
 
-    def _grants_vote(self, message: RequestVote) -> bool:
-        return message.term == self.term and self._log_is_up_to_date(message)
+    def _should_grant_vote(self, message: RequestVote) -> bool:
+        return message.term == self.term and self._is_log_up_to_date(message)
 
 
 class SkipsLogFreshness(Raft):
     """4. A vote is granted without checking that the candidate's log is up to date."""
 
-    def _log_is_up_to_date(self, message: RequestVote | RequestPreVote) -> bool:
+    def _is_log_up_to_date(self, message: RequestVote | RequestPreVote) -> bool:
         return True
 
 
@@ -78,11 +78,11 @@ class AcceptsStaleTerms(Raft):
     def _on_append_entries(self, message: AppendEntries) -> None:
         super()._on_append_entries(msgspec.structs.replace(message, term=self.term))
 
-    def _hear_leader(self, source: ServerId) -> None:
+    def _record_leader_contact(self, source: ServerId) -> None:
         self.leader = None
         if self.role is Role.LEADER:
             self._become_follower(self.term)
-        super()._hear_leader(source)
+        super()._record_leader_contact(source)
 
 
 class CountsPreVotesAsVotes(Raft):
@@ -101,7 +101,7 @@ class CountsVotesOfNonvoters(Raft):
         last = self._log.last_index, self._log.last_term
         for server in self.configuration.servers:
             if not server.voter:
-                self._when_synced(RequestVote(self.id, server.id, self.term, *last, transfer))
+                self._send_when_synced(RequestVote(self.id, server.id, self.term, *last, transfer))
 
     def _count_vote(self, source: ServerId, granted: bool) -> None:
         self._votes[source] = granted
@@ -123,7 +123,7 @@ class TimesOutAtOnce(Raft):
 class CampaignsWithoutAsking(Raft):
     """13. No pre-vote: a server that hears no leader keeps starting new terms."""
 
-    def _ask_for_pre_votes(self) -> None:
+    def _become_pre_candidate(self) -> None:
         self._start_election()
 
 
@@ -143,7 +143,7 @@ class SaysNothingWhenElected(Raft):
 class CommitsOldTermsByCounting(Raft):
     """15. An entry of an earlier term is committed because a quorum has it (figure 8)."""
 
-    def _may_commit(self, index: int) -> bool:
+    def _can_commit(self, index: int) -> bool:
         return True
 
 
@@ -153,29 +153,29 @@ class AcknowledgesBeforeReplication(Raft):
 
     def _maybe_commit(self) -> None:
         index = self._own_match_index()
-        if index > self.commit_index and self._may_commit(index):
+        if index > self.commit_index and self._can_commit(index):
             self._commit_to(index)
 
 
 class AcknowledgesBeforeSync(Raft):
     """16. A follower acknowledges entries before they are on disk."""
 
-    def _when_synced(self, message: Message) -> None:
+    def _send_when_synced(self, message: Message) -> None:
         if isinstance(message, AppendReply):
             self._send_now.append(message)
         else:
-            super()._when_synced(message)
+            super()._send_when_synced(message)
 
 
 class RefusesBeforeSync(Raft):
     """A follower refuses entries before the term that came with them is on disk (breaks the lease of thesis
     section 6.4.1)."""
 
-    def _when_synced(self, message: Message) -> None:
+    def _send_when_synced(self, message: Message) -> None:
         if isinstance(message, AppendReply) and message.rejected:
             self._send_now.append(message)
         else:
-            super()._when_synced(message)
+            super()._send_when_synced(message)
 
 
 class CountsItselfUnsynced(Raft):
@@ -188,16 +188,16 @@ class CountsItselfUnsynced(Raft):
 class KeepsConflictingEntries(Raft):
     """18. A follower keeps conflicting entries and appends the new ones after them."""
 
-    def _store(self, entries: tuple[Entry, ...]) -> None:
+    def _store_entries(self, entries: tuple[Entry, ...]) -> None:
         new = tuple(entry for entry in entries if entry.index > self._log.last_index)
         if new:
-            super()._store(new)
+            super()._store_entries(new)
 
 
 class IgnoresPreviousTerm(Raft):
     """20. The log consistency check compares the previous index but not its term."""
 
-    def _matches(self, message: AppendEntries) -> bool:
+    def _has_previous_entry(self, message: AppendEntries) -> bool:
         return message.previous_index <= self._log.last_index
 
 
@@ -224,7 +224,7 @@ class AppliesBeforeCommit(Raft):
 class DropsAcknowledgedSuffix(Raft):
     """29. A snapshot replaces the whole log, including acknowledged entries beyond it."""
 
-    def _describes_prefix(self, message: InstallSnapshot) -> bool:
+    def _has_snapshot_last_entry(self, message: InstallSnapshot) -> bool:
         return False
 
 
@@ -244,8 +244,8 @@ class LabelsSnapshotsWithCommit(Raft):
 class CountsItselfOnceRemoved(Raft):
     """41. A removed leader still counts itself in majorities (thesis 4.2.2)."""
 
-    def _agreed(self, own: int, others: list[int]) -> int:
-        return super()._agreed(own, others if self._is_voter else [*others, own])
+    def _quorum_value(self, own: int, others: list[int]) -> int:
+        return super()._quorum_value(own, others if self._is_voter else [*others, own])
 
 
 class OmitsMembershipFromSnapshots(Raft):
@@ -277,12 +277,12 @@ class CountsContactOfNonvoters(Raft):
     """42. Lease and check-quorum count replies from non-voters."""
 
     def lease_is_valid(self, now_ns: int) -> bool:
-        return bool(self._of_everyone(super().lease_is_valid, now_ns))
+        return bool(self._call_counting_nonvoters(super().lease_is_valid, now_ns))
 
-    def _hears_quorum(self) -> bool:
-        return bool(self._of_everyone(super()._hears_quorum))
+    def _has_quorum_contact(self) -> bool:
+        return bool(self._call_counting_nonvoters(super()._has_quorum_contact))
 
-    def _of_everyone(self, question: Any, *arguments: Any) -> Any:
+    def _call_counting_nonvoters(self, question: Any, *arguments: Any) -> Any:
         voting, self._voting_progress = self._voting_progress, list(self._progress.values())
         answer = question(*arguments)
         self._voting_progress = voting

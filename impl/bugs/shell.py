@@ -11,7 +11,7 @@ from zlib import crc32
 
 import msgspec
 
-from splitbrain.impl.bugs.coordination import Wall
+from splitbrain.impl.bugs.coordination import WallAsMonotonicClock
 from splitbrain.impl.bugs.raft import LeasesWithoutMargin, ReadsWithoutQuorumRound
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import txn
@@ -36,7 +36,7 @@ class ReadsWithoutQuorum(Driver):
 
     def __init__(self, core: Raft, *others: Any) -> None:
         super().__init__(core, *others)
-        core._hears_quorum = lambda: True  # type: ignore[method-assign]
+        core._has_quorum_contact = lambda: True  # type: ignore[method-assign]
 
     async def read_barrier(self) -> None:
         if self.core.role is not Role.LEADER:
@@ -50,11 +50,11 @@ class AnswersWithoutLease(Driver):
         return True
 
 
-class _ByTheWall(Driver):
+class _WallClockDriver(Driver):
     """A driver that runs Raft on the wall clock."""
 
     def __init__(self, core: Raft, storage: Any, machine: StateMachine, clock: Clock, send: Any) -> None:
-        super().__init__(core, storage, machine, Wall(clock), send)
+        super().__init__(core, storage, machine, WallAsMonotonicClock(clock), send)
 
 
 class GoesByTheWall(Agent):
@@ -64,7 +64,7 @@ class GoesByTheWall(Agent):
     core: type[Raft] = Raft
 
     def __init__(self, config: AgentConfig, ports: Ports, **parts: Any) -> None:
-        super().__init__(config, ports, raft=self.core, driver=_ByTheWall, **parts)
+        super().__init__(config, ports, raft=self.core, driver=_WallClockDriver, **parts)
 
 
 class LeasesWithoutMarginByTheWall(GoesByTheWall):
@@ -144,7 +144,7 @@ class ChecksTransactionsWhenProposed(Driver):
         return await super().propose(command)
 
 
-class _KeepsParts(Store):
+class _StoreWithoutRollback(Store):
     def end(self, keep: bool) -> None:
         super().end(keep=True)
 
@@ -154,7 +154,7 @@ class AppliesTransactionsInPart(StateMachine):
 
     def __init__(self, schemas: Any, commands: Any) -> None:
         super().__init__(schemas, commands)
-        self.store = _KeepsParts(schemas)
+        self.store = _StoreWithoutRollback(schemas)
 
 
 class ReadsTransactionsAnywhere(Agent):
@@ -169,15 +169,15 @@ class ReadsTransactionsAnywhere(Agent):
 # ---- Blocking queries
 
 
-class _Later:
+class _DelayedWatch:
     """A watch that is registered 20 ms after it was requested."""
 
     def __init__(self, register: Callable[[], Watch]) -> None:
         self._watch: Watch | None = None
         self._register = register
-        self._timer = asyncio.get_running_loop().call_later(0.02, self._now)
+        self._timer = asyncio.get_running_loop().call_later(0.02, self._register_now)
 
-    def _now(self) -> None:
+    def _register_now(self) -> None:
         self._watch = self._register()
 
     def cancel(self) -> None:
@@ -188,7 +188,7 @@ class _Later:
 
 class _LateWatches(Watches):
     def on_key(self, key: str, wake: Callable[[], None]) -> Any:
-        return _Later(partial(super().on_key, key, wake))
+        return _DelayedWatch(partial(super().on_key, key, wake))
 
 
 class WatchesTooLate(StateMachine):
@@ -202,7 +202,7 @@ class WatchesTooLate(StateMachine):
 # ---- The disk
 
 
-class _OtherDisk:
+class _DiskWrapper:
     """A disk that forwards every call to another disk. Subclasses break one operation."""
 
     def __init__(self, disk: Disk) -> None:
@@ -230,19 +230,19 @@ class _OtherDisk:
         await self._disk.replace(name, data)
 
 
-class _NeverFlushed(_OtherDisk):
+class _UnsyncedDisk(_DiskWrapper):
     async def sync(self, name: str) -> None:
         """Return without flushing the file."""
 
 
-class _RenamedTooEarly(_OtherDisk):
+class _NonAtomicReplaceDisk(_DiskWrapper):
     async def replace(self, name: str, data: bytes) -> None:
         if name in self._disk.names():
             self._disk.truncate(name, 0)
         self._disk.append(name, data)
 
 
-class _NeverFull(_OtherDisk):
+class _ErrorHidingDisk(_DiskWrapper):
     def append(self, name: str, data: bytes) -> None:
         try:
             self._disk.append(name, data)
@@ -256,7 +256,7 @@ class _NeverFull(_OtherDisk):
             self._lost = name
 
 
-class _Believed(_OtherDisk):
+class _ChecksumIgnoringDisk(_DiskWrapper):
     """A disk that recomputes the checksums of log records when reading, which hides corruption."""
 
     def read(self, name: str) -> bytes:
@@ -267,35 +267,35 @@ class _Believed(_OtherDisk):
             begin = offset + log.BATCH_HEADER_BYTES
             magic, length, *place, _ = log._BATCH_HEADER.unpack_from(data, offset)
             header = log._BATCH_HEADER.pack(magic, length, *place, crc32(data[begin : begin + length]))
-            data[offset:begin] = log._checksummed(header)
+            data[offset:begin] = log._append_checksum(header)
             offset = begin + length + len(log.BATCH_END)
         return bytes(data)
 
 
-class _OnAnotherDisk(Agent):
-    disk: type[_OtherDisk]
+class _AgentWithFaultyDisk(Agent):
+    disk: type[_DiskWrapper]
 
     def __init__(self, config: AgentConfig, ports: Ports, **parts: Any) -> None:
         ports_with_it: Any = replace(ports, disk=self.disk(ports.disk))
         super().__init__(config, ports_with_it, **parts)
 
 
-class NeverSyncs(_OnAnotherDisk):
+class NeverSyncs(_AgentWithFaultyDisk):
     """Nothing is flushed before it is acknowledged (1, 2, 16 and 17 at once)."""
 
-    disk = _NeverFlushed
+    disk = _UnsyncedDisk
 
 
-class BelievesItsDisk(_OnAnotherDisk):
+class BelievesItsDisk(_AgentWithFaultyDisk):
     """79. Records have no checksum."""
 
-    disk = _Believed
+    disk = _ChecksumIgnoringDisk
 
 
-class RenamesBeforeSyncing(_OnAnotherDisk):
+class RenamesBeforeSyncing(_AgentWithFaultyDisk):
     """82. A file is renamed into place before its content is synced."""
 
-    disk = _RenamedTooEarly
+    disk = _NonAtomicReplaceDisk
 
 
 class ForgetsFolders(Agent):
@@ -312,7 +312,7 @@ class ForgetsFolders(Agent):
         super().__init__(config, ports, **parts)
 
 
-class CallsFullDisksSuccess(_OnAnotherDisk):
+class CallsFullDisksSuccess(_AgentWithFaultyDisk):
     """85. A write to a full disk is reported as successful."""
 
-    disk = _NeverFull
+    disk = _ErrorHidingDisk

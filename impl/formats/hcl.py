@@ -71,7 +71,7 @@ def is_too_deep(value: Any) -> bool:
     return True
 
 
-def _put(into: dict[str, Any], key: str, value: Any) -> None:
+def _merge_key(into: dict[str, Any], key: str, value: Any) -> None:
     """Set or merge the value of `key` (rule 2). Raises ValueError if a list and a scalar conflict."""
     old = into.setdefault(key, value)
     if old is value:
@@ -135,12 +135,12 @@ class _Scanner:
             position = space.end()
             if position == len(text):
                 break
-            token, position = self._next(position)
+            token, position = self._scan_token(position)
             yield token
         while True:
             yield _Token("EOF", "", len(text))
 
-    def _next(self, start: int) -> tuple[_Token, int]:
+    def _scan_token(self, start: int) -> tuple[_Token, int]:
         text = self._text
         name = _NAME.match(text, start)
         if name is not None:
@@ -149,13 +149,13 @@ class _Scanner:
             return _Token(kind, word, start, word == "true" if kind == "BOOL" else word), name.end()
         number = _NUMBER.match(text, start)
         if number is not None:
-            return self._number(number), number.end()
+            return self._scan_number(number), number.end()
         match text[start]:
             case '"':
-                value, end = self._string(start)
+                value, end = self._scan_string(start)
                 return _Token("STRING", text[start:end], start, value), end
             case "<":
-                value, end = self._heredoc(start)
+                value, end = self._scan_heredoc(start)
                 return _Token("HEREDOC", text[start:end], start, value), end
             case "/":
                 terminated = text[start : start + 2] != "/*"
@@ -166,7 +166,7 @@ class _Scanner:
                 return _Token(_PUNCTUATION[one], one, start), start + 1
         raise self.error(start, "illegal char")
 
-    def _number(self, found: re.Match[str]) -> _Token:
+    def _scan_number(self, found: re.Match[str]) -> _Token:
         text = found[0]
         if found["fraction"] or found["exponent"]:
             return _Token("FLOAT", text, found.start(), float(text))
@@ -182,12 +182,12 @@ class _Scanner:
             raise self.error(found.start(), f"{text} does not fit into 64 bits")
         return _Token("NUMBER", text, found.start(), value)
 
-    def _string(self, start: int) -> tuple[str, int]:
+    def _scan_string(self, start: int) -> tuple[str, int]:
         text, position = self._text, start + 1
         parts: list[bytes] = []  # Bytes, because several \x escapes can form one character.
         while text[position : position + 1] != '"':
             if text.startswith("${", position):
-                end = self._interpolation(start, position)
+                end = self._skip_interpolation(start, position)
                 parts.append(text[position:end].encode(errors="replace"))
                 position = end
                 continue
@@ -195,11 +195,11 @@ class _Scanner:
             if part is None:
                 escape = text[position : position + 1] == "\\"
                 raise self.error(position, "illegal char escape" if escape else "literal not terminated")
-            parts.append(self._unescaped(part))
+            parts.append(self._unescape(part))
             position = part.end()
         return b"".join(parts).decode(errors="replace"), position + 1
 
-    def _interpolation(self, start: int, position: int) -> int:
+    def _skip_interpolation(self, start: int, position: int) -> int:
         depth = 0
         for found in re.compile(r"\\.|[{}]", re.DOTALL).finditer(self._text, position):
             depth += {"{": 1, "}": -1}.get(found[0], 0)
@@ -207,7 +207,7 @@ class _Scanner:
                 return found.end()
         raise self.error(start, "literal not terminated")
 
-    def _unescaped(self, part: re.Match[str]) -> bytes:
+    def _unescape(self, part: re.Match[str]) -> bytes:
         kind = part.lastgroup
         assert kind is not None
         given = part[kind]
@@ -223,7 +223,7 @@ class _Scanner:
             raise self.error(part.start(), "illegal char escape")
         return chr(code).encode(errors="replace")
 
-    def _heredoc(self, start: int) -> tuple[str, int]:
+    def _scan_heredoc(self, start: int) -> tuple[str, int]:
         begun = _HEREDOC.match(self._text, start)
         if begun is None:
             second = self._text[start + 1 : start + 2] == "<"
@@ -258,7 +258,7 @@ class _Parser:
         self._depth = 0
 
     def document(self) -> dict[str, Any]:
-        return self._items("EOF")
+        return self._parse_items("EOF")
 
     def _advance(self) -> _Token:
         """Consume and return the current token."""
@@ -268,30 +268,30 @@ class _Parser:
     def _error(self, why: str) -> HclError:
         return self._scanner.error(self._token.start, why)
 
-    def _items(self, end: str) -> dict[str, Any]:
+    def _parse_items(self, end: str) -> dict[str, Any]:
         """Parse assignments and blocks until a token of kind `end`."""
         items: dict[str, Any] = {}
         while self._token.kind != end:
             start = self._token.start
-            keys = self._keys()
+            keys = self._parse_keys()
             if self._token.kind == "LBRACE":
                 self._depth += len(keys) - 1  # each label is an object of its own
-                value: Any = Blocks([self._object()])
+                value: Any = Blocks([self._parse_object()])
                 self._depth -= len(keys) - 1
             else:
                 self._advance()
-                value = self._value()
+                value = self._parse_value()
             for key in reversed(keys[1:]):
                 value = Blocks([{key: value}])
             try:
-                _put(items, keys[0], value)
+                _merge_key(items, keys[0], value)
             except ValueError as error:
                 raise self._scanner.error(start, str(error)) from None
             if self._token.kind == "COMMA":
                 self._advance()
         return items
 
-    def _keys(self) -> list[str]:
+    def _parse_keys(self) -> list[str]:
         """Parse the key and labels before "=" or "{"."""
         keys: list[str] = []
         while self._token.kind in ("IDENT", "STRING"):
@@ -315,31 +315,31 @@ class _Parser:
                 raise self._error("expected: IDENT | STRING got: LBRACE")
         raise self._error(f"expected: IDENT | STRING | ASSIGN | LBRACE got: {self._token.kind}")
 
-    def _value(self) -> Any:
+    def _parse_value(self) -> Any:
         """Parse the value of an assignment, or an element of a list."""
         match self._token.kind:
             case "NUMBER" | "FLOAT" | "BOOL" | "STRING" | "HEREDOC":
                 return self._advance().value
             case "LBRACE":
-                return Blocks([self._object()])
+                return Blocks([self._parse_object()])
             case "LBRACK":
-                return self._list()
+                return self._parse_list()
         raise self._error(f"Unknown token: {self._token.kind} {self._token.text}")
 
-    def _object(self) -> dict[str, Any]:
+    def _parse_object(self) -> dict[str, Any]:
         self._descend()
-        items = self._items("RBRACE")
+        items = self._parse_items("RBRACE")
         self._ascend()
         return items
 
-    def _list(self) -> list[Any]:
+    def _parse_list(self) -> list[Any]:
         self._descend()
         values: list[Any] = []
         while self._token.kind != "RBRACK":
             if self._token.kind == "COMMA":  # A trailing comma is allowed.
                 self._advance()
                 continue
-            values.append(self._object() if self._token.kind == "LBRACE" else self._value())
+            values.append(self._parse_object() if self._token.kind == "LBRACE" else self._parse_value())
             if self._token.kind not in ("COMMA", "RBRACK"):
                 raise self._error(f"error parsing list, expected comma or list end, got: {self._token.kind}")
         self._ascend()
@@ -362,7 +362,7 @@ class _Parser:
 def _parse_json(text: str) -> dict[str, Any]:
     try:
         document: dict[str, Any] = json.loads(
-            text, object_pairs_hook=_joined, parse_constant=_refuse, parse_int=_integer
+            text, object_pairs_hook=_merge_pairs, parse_constant=_refuse_constant, parse_int=_parse_integer
         )
     except json.JSONDecodeError as error:
         raise HclError(error.lineno, error.colno, error.msg) from None
@@ -375,18 +375,20 @@ def _parse_json(text: str) -> dict[str, Any]:
     return document
 
 
-def _integer(digits: str) -> int:
+def _parse_integer(digits: str) -> int:
     if len(digits) > 64:
         raise ValueError(f"a number of {len(digits)} digits does not fit into 64 bits")
     return int(digits)
 
 
-def _refuse(constant: str) -> NoReturn:
+def _refuse_constant(constant: str) -> NoReturn:
     raise ValueError(f"{constant} is not JSON")
 
 
-def _joined(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _merge_pairs(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     joined: dict[str, Any] = {}
     for key, value in pairs:
-        _put(joined, key, Blocks([value]) if isinstance(value, dict) else "" if value is None else value)
+        _merge_key(
+            joined, key, Blocks([value]) if isinstance(value, dict) else "" if value is None else value
+        )
     return joined

@@ -8,7 +8,7 @@ from typing import Any
 
 
 @lru_cache(256)
-def _compiled(expression: str) -> Any:
+def _compile(expression: str) -> Any:
     """Compile an RE2 expression. Raises ValueError if it is invalid."""
     import re2  # most agents never need it
 
@@ -23,11 +23,11 @@ def _compiled(expression: str) -> Any:
 
 def pattern(expression: str) -> Callable[[str], bool]:
     """Return a predicate that tests whether `expression` matches anywhere in a text. Raises ValueError."""
-    compiled = _compiled(expression)
+    compiled = _compile(expression)
     return lambda text: compiled.search(text) is not None
 
 
 def groups(expression: str, text: str) -> tuple[str, ...]:
     """Return the first match in `text` followed by its groups, or () if there is none. Raises ValueError."""
-    found = _compiled(expression).search(text)
+    found = _compile(expression).search(text)
     return () if found is None else (found[0], *(part or "" for part in found.groups()))

@@ -104,14 +104,14 @@ async def unpack(archive: bytes) -> tuple[Mapping[str, Any], bytes]:
 
     Raises BrokenArchive unless the archive is intact and was written by proconsul.
     """
-    files = _files(await _decompressed(archive))
+    files = _extract_files(await _decompress(archive))
     missing = {META, STATE, SUMS} - files.keys()
     if missing:
         raise BrokenArchive(f"failed to read snapshot file: there is no {min(missing)} in it")
-    sums = dict(_sums(files.pop(SUMS)))
+    sums = dict(_parse_checksums(files.pop(SUMS)))
     for name, content in files.items():
         digest = hashlib.sha256()
-        for piece in _pieces(content):
+        for piece in _split_chunks(content):
             digest.update(piece)
             await asyncio.sleep(0)
         if sums.get(name) != digest.hexdigest():
@@ -132,11 +132,11 @@ async def unpack(archive: bytes) -> tuple[Mapping[str, Any], bytes]:
     return meta, files[STATE]
 
 
-async def _decompressed(archive: bytes) -> bytes:
+async def _decompress(archive: bytes) -> bytes:
     decompressor = zlib.decompressobj(GZIP)
     pieces, size = [], 0
     try:
-        for piece in _pieces(archive):
+        for piece in _split_chunks(archive):
             left: bytes | memoryview = piece
             while left:
                 pieces.append(decompressor.decompress(left, 4 * PIECE_BYTES))
@@ -154,7 +154,7 @@ async def _decompressed(archive: bytes) -> bytes:
     return b"".join(pieces)
 
 
-def _files(tar: bytes) -> dict[str, bytes]:
+def _extract_files(tar: bytes) -> dict[str, bytes]:
     """Return the content of each file in an uncompressed tar. Raises BrokenArchive."""
     files = {}
     try:
@@ -171,13 +171,13 @@ def _files(tar: bytes) -> dict[str, bytes]:
     return files
 
 
-def _sums(text: bytes) -> Iterator[tuple[str, str]]:
+def _parse_checksums(text: bytes) -> Iterator[tuple[str, str]]:
     """Yield the (file name, digest) pairs of a SHA256SUMS file."""
     for line in text.decode(errors="replace").splitlines():
         digest, _, name = line.partition("  ")
         yield name, digest
 
 
-def _pieces(data: bytes) -> Iterator[memoryview]:
+def _split_chunks(data: bytes) -> Iterator[memoryview]:
     view = memoryview(data)
     return (view[start : start + PIECE_BYTES] for start in range(0, len(data), PIECE_BYTES))

@@ -84,7 +84,7 @@ class TransmitQueue:
         # The callbacks run last, because they may queue new broadcasts.
         for broadcast in sent:
             if broadcast.transmits >= limit:
-                _call(broadcast)
+                _call_on_done(broadcast)
         return taken
 
     def _insert(self, broadcast: _Broadcast) -> None:
@@ -101,9 +101,9 @@ class TransmitQueue:
 
     def _finish(self, broadcast: _Broadcast) -> None:
         self._remove(broadcast)
-        _call(broadcast)
+        _call_on_done(broadcast)
 
 
-def _call(broadcast: _Broadcast) -> None:
+def _call_on_done(broadcast: _Broadcast) -> None:
     if broadcast.on_done is not None:
         broadcast.on_done()

@@ -90,9 +90,9 @@ class Vivaldi:
         self._random = random
         self._tuning = tuning
         self._round_trips: dict[str, tuple[float, ...]] = {}
-        self._begin()
+        self._reset()
 
-    def _begin(self) -> None:
+    def _reset(self) -> None:
         tuning = self._tuning
         self.coordinate = Coordinate((0.0,) * tuning.dimensions, tuning.error_max, 0.0, tuning.height_min)
         self._errors = [0.0] * tuning.adjustment_window
@@ -114,43 +114,45 @@ class Vivaldi:
             raise ValueError("its coordinate is not finite")
         if not 0 <= round_trip_ns <= ROUND_TRIP_NS_MAX:
             raise ValueError(f"a round trip of {round_trip_ns} ns is not within 0 to {ROUND_TRIP_NS_MAX}")
-        measured = self._median(node, round_trip_ns / 1e9)
+        measured = self._filter_latency(node, round_trip_ns / 1e9)
 
         round_trip, expected = max(measured, ZERO), here.distance_to(other)
         weight = here.error / max(here.error + other.error, ZERO)
         change = tuning.error_share * weight
-        wrongness = abs(expected - round_trip) / round_trip
-        error = min(change * wrongness + (1 - change) * here.error, tuning.error_max)
-        vector, height = self._push(other, tuning.force_share * weight * (round_trip - expected))
+        relative_error = abs(expected - round_trip) / round_trip
+        error = min(change * relative_error + (1 - change) * here.error, tuning.error_max)
+        vector, height = self._apply_force(other, tuning.force_share * weight * (round_trip - expected))
 
         # The adjustment is computed from the error of the unadjusted distance.
         self._errors[self._next_error] = measured - dist(vector, other.vector) - height - other.height
         self._next_error = (self._next_error + 1) % len(self._errors)
         adjustment = sum(self._errors) / (2 * len(self._errors))
 
-        vector, height = self._draw(vector, height, adjustment)
+        vector, height = self._apply_gravity(vector, height, adjustment)
         self.coordinate = Coordinate(vector, error, adjustment, height)
         if not self.coordinate.is_finite:
             self.resets += 1
-            self._begin()
+            self._reset()
 
-    def _median(self, node: str, round_trip: float) -> float:
+    def _filter_latency(self, node: str, round_trip: float) -> float:
         """Record a round-trip time to `node`, and return the median of the recent ones."""
         kept = (*self._round_trips.get(node, ()), round_trip)[-self._tuning.round_trips_kept :]
         self._round_trips[node] = kept
         return sorted(kept)[len(kept) // 2]
 
-    def _push(self, other: Coordinate, force: float) -> tuple[tuple[float, ...], float]:
+    def _apply_force(self, other: Coordinate, force: float) -> tuple[tuple[float, ...], float]:
         """Return the vector and height after `force` pushes this agent away from `other`."""
         vector, height = self.coordinate.vector, self.coordinate.height
         distance = dist(vector, other.vector)
         if distance <= ZERO:  # The positions coincide, so move in a random direction.
-            return tuple([a + force * b for a, b in zip(vector, self._direction(), strict=True)]), height
+            return tuple(
+                [a + force * b for a, b in zip(vector, self._random_direction(), strict=True)]
+            ), height
         share = force / distance
         height = max(height + (height + other.height) * share, self._tuning.height_min)
         return tuple([a + (a - b) * share for a, b in zip(vector, other.vector, strict=True)]), height
 
-    def _draw(
+    def _apply_gravity(
         self, vector: tuple[float, ...], height: float, adjustment: float
     ) -> tuple[tuple[float, ...], float]:
         """Return the vector and height after gravity pulls them toward the origin."""
@@ -163,7 +165,7 @@ class Vivaldi:
         height = max(height + (height + tuning.height_min) * share, tuning.height_min)
         return tuple([a + a * share for a in vector]), height
 
-    def _direction(self) -> tuple[float, ...]:
+    def _random_direction(self) -> tuple[float, ...]:
         """Return a random unit vector."""
         while True:
             drawn = [self._random.random() - 0.5 for _ in self.coordinate.vector]
@@ -178,7 +180,7 @@ class Coordinates:
     def __init__(self, name: str, random: random.Random) -> None:
         self._name = name
         self._vivaldi = Vivaldi(random)
-        self._told: dict[str, bytes] = {}
+        self._payloads: dict[str, bytes] = {}
         """The latest ack payload of each node. They are decoded on demand, because few are ever requested."""
         self._payload = b""
         self._payload_of: Coordinate | None = None
@@ -197,7 +199,7 @@ class Coordinates:
             self._payload, self._payload_of = bytes((PAYLOAD_VERSION,)) + _encode(own), own
         return self._payload
 
-    def measured(self, node: str, round_trip_ns: int, payload: bytes) -> None:
+    def record_ack(self, node: str, round_trip_ns: int, payload: bytes) -> None:
         """Record the round-trip time and the payload of an ack from `node`.
 
         Raises Malformed if the payload cannot be decoded, and ValueError if the measurement is invalid.
@@ -205,18 +207,18 @@ class Coordinates:
         if not payload:
             return  # The node has coordinates disabled.
         self._vivaldi.update(node, _decode(payload), round_trip_ns)
-        self._told[node] = payload
+        self._payloads[node] = payload
 
     def get(self, node: str) -> Coordinate | None:
         """Return the coordinate of `node`, or None if it has not reported one."""
         if node == self._name:
             return self.own
-        payload = self._told.get(node)
+        payload = self._payloads.get(node)
         return None if payload is None else _decode(payload)
 
     def forget(self, node: str) -> None:
         """Drop the coordinate and the samples of a reaped member."""
-        self._told.pop(node, None)
+        self._payloads.pop(node, None)
         self._vivaldi.forget(node)
 
 

@@ -64,13 +64,13 @@ class Keyring:
         """Return a keyring with `key` added. Raises KeyRefused if its size is invalid."""
         return Keyring([*self.keys, key], self._random)
 
-    def using(self, key: bytes) -> Keyring:
+    def with_primary_key(self, key: bytes) -> Keyring:
         """Return a keyring with `key` as its primary key. Raises KeyRefused if `key` is not installed."""
         if key not in self.keys:
             raise KeyRefused("Requested key is not in the keyring")
         return Keyring([key, *self.keys], self._random)
 
-    def without(self, key: bytes) -> Keyring:
+    def without_key(self, key: bytes) -> Keyring:
         """Return a keyring without `key`. Raises KeyRefused if it is the primary key."""
         if key == self.keys[0]:
             raise KeyRefused("Removing the primary key is not allowed")
@@ -96,7 +96,7 @@ class Keyring:
                 text = cipher.decrypt(nonce, sealed, header)
             except InvalidTag:
                 continue
-            return text if data[0] == _UNPADDED else _unpadded(text)
+            return text if data[0] == _UNPADDED else _remove_padding(text)
         raise Malformed("no installed key can decrypt it")
 
     def encrypt_stream(self, message: bytes) -> bytes:
@@ -111,7 +111,7 @@ class EncryptedStreamReader:
     def __init__(self, keyring: Callable[[], Keyring], *, demanded: bool) -> None:
         """Create a reader. `keyring` returns the current keyring. With `demanded`, plaintext is refused."""
         self._keyring = keyring
-        self._demanded = demanded
+        self._required = demanded
         self._data = bytearray()
         self._plain: StreamReader | None = None
 
@@ -123,7 +123,7 @@ class EncryptedStreamReader:
         if not self._data:
             return None
         if self._data[0] != Kind.ENCRYPT:
-            if self._demanded:
+            if self._required:
                 raise Malformed("it is not encrypted, as this pool demands")
             self._plain = StreamReader()
             return self._plain.feed(bytes(self._data))
@@ -140,7 +140,7 @@ class EncryptedStreamReader:
         return message
 
 
-def _unpadded(text: bytes) -> bytes:
+def _remove_padding(text: bytes) -> bytes:
     """Remove PKCS #7 padding. Raises Malformed if its length is invalid."""
     padding = text[-1] if text else 0
     if not 0 < padding <= min(_BLOCK_BYTES, len(text)):

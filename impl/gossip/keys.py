@@ -16,12 +16,12 @@ from .wire import Fields
 LIST, INSTALL, USE, REMOVE = ("_serf_list-keys", "_serf_install-key", "_serf_use-key", "_serf_remove-key")
 """The names of the queries."""
 
-CHANGES = {INSTALL: Keyring.with_key, USE: Keyring.using, REMOVE: Keyring.without}
+CHANGES = {INSTALL: Keyring.with_key, USE: Keyring.with_primary_key, REMOVE: Keyring.without_key}
 """For each query name, the function that returns the changed keyring or raises KeyRefused."""
 
 _REQUEST, _RESPONSE = b"\x07", b"\x08"
 
-KEYS_TOLD_MAX = 14
+KEYS_PER_RESPONSE_MAX = 14
 """The number of keys that always fit into a response. (Serf finds the limit by trial.)"""
 
 
@@ -65,15 +65,15 @@ def decode_report(payload: bytes) -> KeyReport:
     fields = Fields("key response", wire.unpack(payload[1:]))
     keys = fields.raw("Keys") or []
     if not isinstance(keys, list) or not all(isinstance(key, bytes) and key.isascii() for key in keys):
-        raise fields.wrong("Keys", "is not an array of keys")
-    told = tuple(key.decode() for key in keys)
-    return KeyReport(fields.boolean("Result"), fields.text("Message"), told, fields.text("PrimaryKey"))
+        raise fields.make_error("Keys", "is not an array of keys")
+    names = tuple(key.decode() for key in keys)
+    return KeyReport(fields.boolean("Result"), fields.text("Message"), names, fields.text("PrimaryKey"))
 
 
 def report(keyring: Keyring) -> KeyReport:
-    """Return the response to a list query, truncated to `KEYS_TOLD_MAX` keys."""
+    """Return the response to a list query, truncated to `KEYS_PER_RESPONSE_MAX` keys."""
     keys = [b64encode(key).decode() for key in keyring.keys]
     message = ""
-    if len(keys) > KEYS_TOLD_MAX:
-        message = f"truncated key list response, showing first {KEYS_TOLD_MAX} of {len(keys)} keys"
-    return KeyReport(True, message, tuple(keys[:KEYS_TOLD_MAX]), keys[0])
+    if len(keys) > KEYS_PER_RESPONSE_MAX:
+        message = f"truncated key list response, showing first {KEYS_PER_RESPONSE_MAX} of {len(keys)} keys"
+    return KeyReport(True, message, tuple(keys[:KEYS_PER_RESPONSE_MAX]), keys[0])

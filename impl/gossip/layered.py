@@ -2,7 +2,7 @@
 
 Rules
 -----
-1. Shared values are never modified. To change a value, call `own` to get a private copy.
+1. Shared values are never modified. To change a value, call `get_mutable` to get a private copy.
 2. A deletion copies all shared values. Deletions are rare, and this avoids tombstones.
 
 A single agent shares nothing, and pays one failed lookup. Without sharing, a simulation of ten thousand
@@ -18,7 +18,7 @@ from typing import Generic, TypeVar
 T = TypeVar("T")
 
 
-class Layered(Generic[T]):
+class CopyOnWriteDict(Generic[T]):
     """A dictionary by name in which private values override a shared, read-only mapping."""
 
     def __init__(self, shared: Mapping[str, T]) -> None:
@@ -47,7 +47,7 @@ class Layered(Generic[T]):
             raise KeyError(name)
         return value
 
-    def own(self, name: str) -> T:
+    def get_mutable(self, name: str) -> T:
         """Return the value for `name` for modification, copying it first if it is shared."""
         own = self._own.get(name)
         if own is None:
@@ -64,7 +64,7 @@ class Layered(Generic[T]):
 
     def __delitem__(self, name: str) -> None:
         if self._shared:
-            self._own = {each: self.own(each) for each in self}
+            self._own = {each: self.get_mutable(each) for each in self}
             self._shared, self._added = {}, len(self._own)
         del self._own[name]
         self._added -= 1

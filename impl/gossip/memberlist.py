@@ -12,7 +12,7 @@ Rules
    random members, including recently dead ones, so that they can refute.
 5. A periodic push/pull exchanges the full state with one random member, to repair missed broadcasts.
 
-Difference from memberlist 0.2: `_remind` resends a refutation to an accuser that missed it.
+Difference from memberlist 0.2: `_resend_refutation` resends a refutation to an accuser that missed it.
 
 Sources: SWIM sections 3 and 4; Lifeguard section IV; memberlist state.go (`probeNode`, `gossip`, `pushPull`),
 net.go.
@@ -90,7 +90,7 @@ class Memberlist(Swim):
         self._relays: dict[int, _Relay] = {}
         self._streams: dict[int, _Stream] = {}
         self._next_token = 0
-        self._gossip_rested_ns: int | None = None
+        self._gossip_stopped_ns: int | None = None
         """When the gossip ticker was stopped for lack of broadcasts; None while it runs."""
         # Each ticker starts at a random offset, so that nodes started together do not stay in lockstep.
         self._start_ticker(config.probe_interval_ns, self._probe_tick)
@@ -111,19 +111,19 @@ class Memberlist(Swim):
 
     def take(self) -> list[Effect]:
         """Return the effects since the last call, in order. This may change `deadline_ns`."""
-        if self._gossip_rested_ns is not None and self._has_broadcasts():
-            self._rest_no_more(self._gossip_rested_ns)
+        if self._gossip_stopped_ns is not None and self._has_broadcasts():
+            self._resume_gossip(self._gossip_stopped_ns)
         effects, self._effects = self._effects, []
         return effects
 
     def tick(self, now_ns: int) -> None:
         """Advance the clock and run the expired timers. Early or repeated ticks are harmless."""
-        self._advance(now_ns)
+        self._advance_clock(now_ns)
         self._timers.run(self._now)
 
     def datagram(self, data: bytes, source: Address, now_ns: int) -> None:
         """Handle a received datagram. A malformed one is dropped with a warning."""
-        self._advance(now_ns)
+        self._advance_clock(now_ns)
         try:
             messages = wire.decode_packet(data)
         except Malformed as error:
@@ -135,11 +135,11 @@ class Memberlist(Swim):
     def stream_request(self, message: wire.StreamMessage, source: Address, now_ns: int) -> bytes:
         """Handle the request on a stream that a peer opened, and return the response to send before
         closing."""
-        self._advance(now_ns)
+        self._advance_clock(now_ns)
         match message:
             case PushPull():
-                reply = self._push_pull(message.join)
-                error = self._take_in(message, source)
+                reply = self._encode_push_pull(message.join)
+                error = self._merge_remote_state(message, source)
                 if error:
                     # Respond with an error, so that the peer retries. Given our state, it would assume that
                     # it had joined.
@@ -149,7 +149,7 @@ class Memberlist(Swim):
             case Ping():
                 return wire.encode(Ack(message.sequence)) if self._is_for_us(message, source) else b""
             case wire.User():
-                self._user_message(message.payload)
+                self._on_user_message(message.payload)
                 return b""
             case Ack() | wire.ErrorReply():
                 self._warn(f"{source[0]}:{source[1]} opened a stream with {type(message).__name__}")
@@ -159,41 +159,41 @@ class Memberlist(Swim):
 
     def stream_reply(self, token: int, message: wire.StreamMessage, now_ns: int) -> None:
         """Handle the response on the stream of `OpenStream(token)`."""
-        self._advance(now_ns)
+        self._advance_clock(now_ns)
         stream = self._streams.pop(token)
         stream.done(stream.reply(message))
 
     def stream_failed(self, token: int, reason: str, now_ns: int) -> None:
         """Record that the stream of `OpenStream(token)` ended without a response."""
-        self._advance(now_ns)
+        self._advance_clock(now_ns)
         self._streams.pop(token).done(reason or "no answer")
 
     def _start_ticker(self, interval_ns: int, tick: Callable[[], None]) -> Timer:
-        return self._timers.at(self._now + 1 + self._random.randrange(interval_ns), tick)
+        return self._timers.call_at(self._now + 1 + self._random.randrange(interval_ns), tick)
 
-    def _acquaint(self, nodes: Mapping[str, Node]) -> None:
+    def _add_shared_nodes(self, nodes: Mapping[str, Node]) -> None:
         """Add the shared `nodes` as live members, and rescale the push/pull interval to the new pool size."""
-        self._table.acquaint(nodes)
+        self._table.add_shared(nodes)
         self._push_pull_timer.cancel()
         interval_ns = formulas.push_pull_interval_ns(self.config.push_pull_interval_ns, len(self._table))
         self._push_pull_timer = self._start_ticker(interval_ns, self._push_pull_tick)
 
-    def _advance(self, now_ns: int) -> None:
+    def _advance_clock(self, now_ns: int) -> None:
         self._now = max(self._now, now_ns)
 
     # --- hooks for Serf (memberlist's delegates)
 
-    def _user_message(self, payload: bytes) -> None:
+    def _on_user_message(self, payload: bytes) -> None:
         """Handle a received user message. Serf overrides this hook."""
 
-    def _user_state(self, join: bool) -> bytes:
+    def _encode_user_state(self, join: bool) -> bytes:
         """Return the user state that Serf adds to a push/pull."""
         return b""
 
     def _merge_user_state(self, state: bytes, join: bool) -> None:
         """Merge the user state of a peer's push/pull. Raises `Malformed`."""
 
-    def _user_broadcasts(self, bytes_free: int, count_max: int) -> list[bytes]:
+    def _take_user_broadcasts(self, bytes_free: int, count_max: int) -> list[bytes]:
         """Return encoded user messages to fill the rest of a packet."""
         return []
 
@@ -211,14 +211,14 @@ class Memberlist(Swim):
     # --- probing
 
     def _probe_tick(self) -> None:
-        self._timers.at(self._now + self.config.probe_interval_ns, self._probe_tick)
+        self._timers.call_at(self._now + self.config.probe_interval_ns, self._probe_tick)
         if self._probe is None:
             self._start_probe()
         else:
             self._probe_overdue = True
 
     def _start_probe(self) -> None:
-        target = self._table.next_to_probe(lambda node: node is not self._me and not node.gone, self._now)
+        target = self._table.next_to_probe(lambda node: node is not self._me and not node.is_gone, self._now)
         if target is None:
             return
         end_ns = self._now + self.config.probe_interval_ns * (self._health + 1)
@@ -229,10 +229,10 @@ class Memberlist(Swim):
             incarnation=target.incarnation,
             sent_ns=self._now,
             deadline_ns=end_ns,
-            helpers_timer=self._timers.at(helpers_ns, self._ask_others),
-            end_timer=self._timers.at(end_ns, self._fail_probe),
+            helpers_timer=self._timers.call_at(helpers_ns, self._on_ping_timeout),
+            end_timer=self._timers.call_at(end_ns, self._fail_probe),
         )
-        ping = wire.encode(self._ping(self._probe.sequence, target.name))
+        ping = wire.encode(self._make_ping(self._probe.sequence, target.name))
         if target.state is ALIVE:
             self._send(target.address, ping, target)
         else:
@@ -240,26 +240,26 @@ class Memberlist(Swim):
             suspicion = wire.encode(Suspect(target.incarnation, target.name, self.name))
             self._send_parts(target.address, [ping, suspicion], target)
 
-    def _ping(self, sequence: int, target_name: str) -> Ping:
+    def _make_ping(self, sequence: int, target_name: str) -> Ping:
         return Ping(sequence, target_name, self._me.address_bytes, self._me.port, self.name)
 
-    def _ask_others(self) -> None:
+    def _on_ping_timeout(self) -> None:
         """Handle a ping's timeout: probe indirectly, and ping over TCP, which may work where UDP does not."""
         probe = self._probe
         if probe is None:
             return
         target = probe.target
-        self._indirect_probe(probe)
+        self._send_indirect_pings(probe)
         if target.versions[1] >= _PROTOCOL_STREAM_PING and probe.deadline_ns > self._now:
             self._open_stream(
                 target.address,
-                wire.encode(self._ping(probe.sequence, target.name)),
+                wire.encode(self._make_ping(probe.sequence, target.name)),
                 probe.deadline_ns - self._now,
-                reply=partial(self._stream_ping_reply, probe),
+                reply=partial(self._on_stream_ping_reply, probe),
                 done=lambda error: None,
             )
 
-    def _indirect_probe(self, probe: _Probe) -> None:
+    def _send_indirect_pings(self, probe: _Probe) -> None:
         helpers = self._table.pick(
             self.config.indirect_checks,
             lambda node: node.state is ALIVE and node is not self._me and node.name != probe.target.name,
@@ -279,7 +279,7 @@ class Memberlist(Swim):
             )
             self._send(helper.address, wire.encode(request), helper)
 
-    def _stream_ping_reply(self, probe: _Probe, message: wire.StreamMessage) -> str:
+    def _on_stream_ping_reply(self, probe: _Probe, message: wire.StreamMessage) -> str:
         if not isinstance(message, Ack) or message.sequence != probe.sequence:
             return f"{type(message).__name__} instead of the ack of a ping"
         probe.stream_acked = True
@@ -306,7 +306,7 @@ class Memberlist(Swim):
         # If no helper can send a nack, every failed probe raises the awareness score.
         missing = probe.nacks_expected - probe.nacks if probe.nacks_expected else 1
         self._end_probe(probe, missing)
-        self._suspect(Suspect(probe.incarnation, probe.target.name, self.name))
+        self._handle_suspect(Suspect(probe.incarnation, probe.target.name, self.name))
 
     # --- incoming packets
 
@@ -317,34 +317,34 @@ class Memberlist(Swim):
             case IndirectPing():
                 self._relay_ping(message, source)
             case Ack():
-                self._take_ack(message)
+                self._receive_ack(message)
             case Nack():
                 if self._probe is not None and self._probe.sequence == message.sequence:
                     self._probe.nacks += 1
             case Suspect():
                 if message.node == self.name and message.incarnation < self._me.incarnation:
-                    self._remind(message.accuser, source)
-                self._suspect(message)
+                    self._resend_refutation(message.accuser, source)
+                self._handle_suspect(message)
             case wire.Alive():
-                old = self._is_from_the_past(message.node, message)
-                unwanted = {} if old else self._objections([(message.node, message.meta)])
-                if message.node != self.name and message.node in unwanted:
-                    self._warn(f"ignoring what is said of {message.node}: {unwanted[message.node]}")
-                    self._part_with(message)
+                old = self._is_stale_update(message.node, message)
+                rejected = {} if old else self._find_rejected_members([(message.node, message.meta)])
+                if message.node != self.name and message.node in rejected:
+                    self._warn(f"ignoring what is said of {message.node}: {rejected[message.node]}")
+                    self._retire_replaced_member(message)
                 else:
-                    self._alive(message)
+                    self._handle_alive(message)
             case wire.Dead():
-                self._dead(message)
+                self._handle_dead(message)
             case wire.User():
-                self._user_message(message.payload)
+                self._on_user_message(message.payload)
             case _:
                 assert_never(message)
 
-    def _objections(self, alive: Iterable[tuple[str, bytes]]) -> Mapping[str, str]:
+    def _find_rejected_members(self, alive: Iterable[tuple[str, bytes]]) -> Mapping[str, str]:
         """Return the reason, by name, for each of these (name, metadata) members that must be rejected."""
         return {}
 
-    def _is_from_the_past(self, name: str, news: wire.Alive | wire.NodeState) -> bool:
+    def _is_stale_update(self, name: str, update: wire.Alive | wire.NodeState) -> bool:
         """Return whether an update has an older incarnation than the known member at the same address.
 
         Such an update changes nothing, so it is not checked for conflicts.
@@ -352,31 +352,31 @@ class Memberlist(Swim):
         known = self._table.get(name)
         return (
             known is not None
-            and news.incarnation < known.incarnation
-            and known.address == wire.address_of(news.address, news.port)
+            and update.incarnation < known.incarnation
+            and known.address == wire.address_of(update.address, update.port)
         )
 
-    def _part_with(self, news: wire.Alive | wire.NodeState) -> None:
+    def _retire_replaced_member(self, update: wire.Alive | wire.NodeState) -> None:
         """Declare a known member dead if a rejected update shows that its metadata changed.
 
         The old record is obsolete and may itself cause the conflict, for example when two nodes have swapped
         disks. An update from another address says nothing about the known member.
         """
-        name = news.node if isinstance(news, wire.Alive) else news.name
+        name = update.node if isinstance(update, wire.Alive) else update.name
         known = self._table.get(name)
-        if known is None or known is self._me or known.gone or known.meta == news.meta:
+        if known is None or known is self._me or known.is_gone or known.meta == update.meta:
             return
-        if known.address == wire.address_of(news.address, news.port):
-            self._dead(wire.Dead(known.incarnation, name, self.name))
+        if known.address == wire.address_of(update.address, update.port):
+            self._handle_dead(wire.Dead(known.incarnation, name, self.name))
 
-    def _remind(self, accuser: str, source: Address) -> None:
+    def _resend_refutation(self, accuser: str, source: Address) -> None:
         """Resend this node's refutation to a prober that still suspects it at an old incarnation.
 
         Acks do not clear a suspicion, so the prober would otherwise declare this node dead.
         """
         node = self._table.get(accuser)
         if node is not None and node.address == source and not self._leaving:
-            self._send(source, wire.encode(self._own_alive()), node)
+            self._send(source, wire.encode(self._make_own_alive()), node)
 
     def _is_for_us(self, ping: Ping, source: Address) -> bool:
         """Return whether the ping names this node. Acking for an earlier owner of the address hides its
@@ -389,29 +389,32 @@ class Memberlist(Swim):
     def _answer_ping(self, ping: Ping, source: Address) -> None:
         if self._is_for_us(ping, source):
             ack = Ack(ping.sequence, self._ack_payload())
-            self._send(_origin(ping, source), wire.encode(ack), self._table.get(ping.source_node))
+            self._send(_reply_address(ping, source), wire.encode(ack), self._table.get(ping.source_node))
 
     def _relay_ping(self, request: IndirectPing, source: Address) -> None:
         """Ping the target of another member's indirect probe, using a local sequence number."""
         sequence = self._new_sequence()
         self._relays[sequence] = _Relay(
-            requester=_origin(request, source),
+            requester=_reply_address(request, source),
             requester_name=request.source_node,
             sequence=request.sequence,
-            timer=self._timers.at(
-                self._now + self.config.probe_timeout_ns, partial(self._relay_timeout, sequence, request.nack)
+            timer=self._timers.call_at(
+                self._now + self.config.probe_timeout_ns,
+                partial(self._on_relay_timeout, sequence, request.nack),
             ),
         )
         address = wire.address_of(request.target, request.port)
-        self._send(address, wire.encode(self._ping(sequence, request.node)), self._table.get(request.node))
+        self._send(
+            address, wire.encode(self._make_ping(sequence, request.node)), self._table.get(request.node)
+        )
 
-    def _relay_timeout(self, sequence: int, nack: bool) -> None:
+    def _on_relay_timeout(self, sequence: int, nack: bool) -> None:
         relay = self._relays.pop(sequence)
         if nack:
             requester = self._table.get(relay.requester_name)
             self._send(relay.requester, wire.encode(Nack(relay.sequence)), requester)
 
-    def _take_ack(self, ack: Ack) -> None:
+    def _receive_ack(self, ack: Ack) -> None:
         probe = self._probe
         if probe is not None and probe.sequence == ack.sequence:
             round_trip_ns = self._now - probe.sent_ns
@@ -446,7 +449,9 @@ class Memberlist(Swim):
             return []
         limit = self._retransmit_limit()
         taken = self._broadcasts.take(bytes_free, wire.COMPOUND_OVERHEAD, limit, count_max)
-        return taken + self._user_broadcasts(bytes_free - wire.joined_size(taken), count_max - len(taken))
+        return taken + self._take_user_broadcasts(
+            bytes_free - wire.compound_size(taken), count_max - len(taken)
+        )
 
     def _retransmit_limit(self) -> int:
         return formulas.retransmit_limit(self.config.retransmit_multiplier, len(self._table))
@@ -455,24 +460,24 @@ class Memberlist(Swim):
 
     def _gossip_tick(self) -> None:
         if not self._has_broadcasts():
-            self._gossip_rested_ns = self._now
+            self._gossip_stopped_ns = self._now
             return
-        self._timers.at(self._now + self.config.gossip_interval_ns, self._gossip_tick)
-        for node in self._table.pick(self.config.gossip_nodes, self._is_gossiped_to):
+        self._timers.call_at(self._now + self.config.gossip_interval_ns, self._gossip_tick)
+        for node in self._table.pick(self.config.gossip_nodes, self._is_gossip_target):
             bytes_free = self.config.packet_bytes_max - wire.COMPOUND_OVERHEAD
             parts = self._take_broadcasts(bytes_free, wire.COMPOUND_PARTS_MAX)
             if not parts:
                 return
             self._send_parts(node.address, parts, node)
 
-    def _rest_no_more(self, since_ns: int) -> None:
+    def _resume_gossip(self, since_ns: int) -> None:
         """Restart the gossip ticker, in phase with its last tick at `since_ns`."""
         interval_ns = self.config.gossip_interval_ns
         due_ns = since_ns + ((self._now - since_ns) // interval_ns + 1) * interval_ns
-        self._timers.at(due_ns, self._gossip_tick)
-        self._gossip_rested_ns = None
+        self._timers.call_at(due_ns, self._gossip_tick)
+        self._gossip_stopped_ns = None
 
-    def _is_gossiped_to(self, node: Node) -> bool:
+    def _is_gossip_target(self, node: Node) -> bool:
         if node is self._me or node.state is LEFT:
             return False
         if node.state is DEAD:
@@ -483,58 +488,58 @@ class Memberlist(Swim):
 
     def _push_pull_tick(self) -> None:
         interval_ns = formulas.push_pull_interval_ns(self.config.push_pull_interval_ns, len(self._table))
-        self._timers.at(self._now + interval_ns, self._push_pull_tick)
+        self._timers.call_at(self._now + interval_ns, self._push_pull_tick)
         for node in self._table.pick(1, lambda node: node.state is ALIVE and node is not self._me):
-            self._start_push_pull(node.address, join=False, done=partial(self._push_pull_done, node.name))
+            self._start_push_pull(node.address, join=False, done=partial(self._on_push_pull_done, node.name))
 
-    def _push_pull_done(self, name: str, error: str) -> None:
+    def _on_push_pull_done(self, name: str, error: str) -> None:
         if error:
             self._warn(f"push/pull with {name} failed: {error}")
 
     def _start_push_pull(self, address: Address, join: bool, done: Callable[[str], None]) -> None:
         """Start a full state exchange with the node at `address`."""
         timeout_ns = self.config.stream_timeout_ns
-        reply = partial(self._push_pull_reply, address)
-        self._open_stream(address, self._push_pull(join), timeout_ns, reply=reply, done=done)
+        reply = partial(self._on_push_pull_reply, address)
+        self._open_stream(address, self._encode_push_pull(join), timeout_ns, reply=reply, done=done)
 
-    def _push_pull_reply(self, address: Address, message: wire.StreamMessage) -> str:
+    def _on_push_pull_reply(self, address: Address, message: wire.StreamMessage) -> str:
         if isinstance(message, wire.ErrorReply):
             return f"the other side says: {message.text}"
         if not isinstance(message, PushPull):
             return f"{type(message).__name__} instead of a push/pull"
-        return self._take_in(message, address)
+        return self._merge_remote_state(message, address)
 
-    def _push_pull(self, join: bool) -> bytes:
+    def _encode_push_pull(self, join: bool) -> bytes:
         """Return this node's full state, encoded as a push/pull message."""
         nodes = tuple(node.to_wire() for node in self._table.nodes())
-        return wire.encode(PushPull(join, nodes, self._user_state(join)))
+        return wire.encode(PushPull(join, nodes, self._encode_user_state(join)))
 
-    def _take_in(self, state: PushPull, source: Address) -> str:
+    def _merge_remote_state(self, state: PushPull, source: Address) -> str:
         """Merge a peer's push/pull state. Return the reason if it is refused, and "" otherwise."""
-        error = self._incompatibility(state.nodes)
+        error = self._find_version_conflict(state.nodes)
         if error:
             return error
         nodes: Iterable[wire.NodeState] = state.nodes
         alive = [node for node in nodes if node.state is ALIVE]
-        unwanted = dict(self._objections((node.name, node.meta) for node in alive))
-        there = (
+        rejected = dict(self._find_rejected_members((node.name, node.meta) for node in alive))
+        at_source = (
             [node for node in alive if wire.address_of(node.address, node.port)[0] == source[0]]
-            if unwanted
+            if rejected
             else []
         )
         for node in alive:
             # The sender's own entry is never stale: a restart may have lowered its incarnation.
-            if node.name in unwanted and node not in there and self._is_from_the_past(node.name, node):
-                del unwanted[node.name]
-        if unwanted:
+            if node.name in rejected and node not in at_source and self._is_stale_update(node.name, node):
+                del rejected[node.name]
+        if rejected:
             # Refuse the whole state only if the sender is rejected. Otherwise skip the rejected members.
-            if all(node.name in unwanted for node in there):
-                return next(iter(unwanted.values()))
+            if all(node.name in rejected for node in at_source):
+                return next(iter(rejected.values()))
             for node in alive:
-                if node.name in unwanted:
-                    self._warn(f"ignoring what {source[0]} says of {node.name}: {unwanted[node.name]}")
-                    self._part_with(node)
-            nodes = [node for node in nodes if node.name not in unwanted]
+                if node.name in rejected:
+                    self._warn(f"ignoring what {source[0]} says of {node.name}: {rejected[node.name]}")
+                    self._retire_replaced_member(node)
+            nodes = [node for node in nodes if node.name not in rejected]
         self._merge(nodes)
         try:
             self._merge_user_state(state.user_state, state.join)
@@ -555,7 +560,7 @@ class Memberlist(Swim):
         self._effects.append(OpenStream(self._next_token, address, request, timeout_ns))
 
 
-def _origin(message: Ping | IndirectPing, source: Address) -> Address:
+def _reply_address(message: Ping | IndirectPing, source: Address) -> Address:
     """Return the reply address in the message, or the packet's source if the message has none."""
     if message.source_address and message.source_port:
         return wire.address_of(message.source_address, message.source_port)

@@ -41,7 +41,7 @@ class Response:
     is_ack: bool = False
 
 
-def spreads(query: Query) -> bool:
+def should_rebroadcast(query: Query) -> bool:
     """Return whether the query should be rebroadcast."""
     return not query.flags & _NO_BROADCAST
 
@@ -50,9 +50,9 @@ def wants_ack(query: Query) -> bool:
     return bool(query.flags & _ACK)
 
 
-def is_for(query: Query, name: str, tags: Mapping[str, str]) -> bool:
+def passes_filters(query: Query, name: str, tags: Mapping[str, str]) -> bool:
     """Return whether the agent with this name and these tags passes the query's filters. Raises Malformed."""
-    return all(_wants(one, name, tags) for one in query.filters)
+    return all(_passes_filter(one, name, tags) for one in query.filters)
 
 
 def encode(query: Query, timeout_ns: int) -> bytes:
@@ -78,7 +78,7 @@ def decode(payload: bytes) -> Query:
     fields = Fields("query", wire.unpack(payload[1:]))
     filters = fields.raw("Filters") or []
     if not isinstance(filters, list) or not all(isinstance(one, bytes) and one for one in filters):
-        raise fields.wrong("Filters", "is not an array of filters")
+        raise fields.make_error("Filters", "is not an array of filters")
     return Query(
         fields.integer("LTime", _LAMPORT_MAX),
         fields.integer("ID", 0xFFFF_FFFF),
@@ -135,21 +135,21 @@ def decode_relay(payload: bytes) -> tuple[Address, str, bytes]:
     return address, header.text("DestName"), payload[1 + unpacker.tell() :]
 
 
-def _wants(which: bytes, name: str, tags: Mapping[str, str]) -> bool:
+def _passes_filter(encoded: bytes, name: str, tags: Mapping[str, str]) -> bool:
     """Return whether the agent passes one encoded node or tag filter."""
-    said = wire.unpack(which[1:])
-    if which[0] == _ONLY_NODES and isinstance(said, list):
-        return name.encode() in said
-    if which[0] == _ONLY_TAG and isinstance(said, dict):
-        fields = Fields("filter", said)
+    body = wire.unpack(encoded[1:])
+    if encoded[0] == _ONLY_NODES and isinstance(body, list):
+        return name.encode() in body
+    if encoded[0] == _ONLY_TAG and isinstance(body, dict):
+        fields = Fields("filter", body)
         try:
             return pattern(fields.text("Expr"))(tags.get(fields.text("Tag"), ""))
         except ValueError as error:
             raise Malformed(f"the filter of a query: {error}") from None
-    raise Malformed(f"a filter of kind {which[0]}")
+    raise Malformed(f"a filter of kind {encoded[0]}")
 
 
-class Asked:
+class RecentQueries:
     """A ring buffer of recent queries, which detects duplicates."""
 
     def __init__(self, size: int) -> None:
@@ -157,7 +157,7 @@ class Asked:
         self._seen: dict[int, tuple[int, frozenset[int]]] = {}
         """Maps a Lamport time modulo the buffer size to that time and the ids of its queries."""
 
-    def is_news(self, query: Query, latest: int) -> bool:
+    def add_if_new(self, query: Query, latest: int) -> bool:
         """Record the query, and return whether it is new and recent. `latest` is the query clock's time."""
         if query.lamport_time < latest - self._size:
             return False

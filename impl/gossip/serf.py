@@ -46,7 +46,7 @@ from .effects import (
     UserEvent,
 )
 from .errors import InvalidName, Malformed, TooLarge
-from .layered import Layered
+from .layered import CopyOnWriteDict
 from .memberlist import Memberlist
 from .serf_messages import EventMessage, Events, JoinIntent, LeaveIntent, UserState
 from .table import Node
@@ -78,7 +78,7 @@ class LamportClock:
 
 
 @dataclass(slots=True, eq=False)
-class _Record:
+class _MemberRecord:
     """Serf's record of a member; it outlives memberlist's."""
 
     name: str
@@ -94,7 +94,7 @@ class _Record:
 
 
 @dataclass(frozen=True, slots=True)
-class _KeptIntent:
+class _BufferedIntent:
     """The newest buffered intent for a member that is not known yet."""
 
     intent: JoinIntent | LeaveIntent
@@ -102,7 +102,7 @@ class _KeptIntent:
 
 
 @dataclass(slots=True)
-class _Joining:
+class _PendingJoin:
     """The progress of one call of `Gossip.join`."""
 
     pending: int
@@ -110,7 +110,7 @@ class _Joining:
 
 
 @dataclass(slots=True)
-class _Question:
+class _OpenQuery:
     """A query from this agent that is still collecting responses."""
 
     lamport_time: int
@@ -136,49 +136,51 @@ class Gossip(Memberlist):
     ) -> None:
         if not name or len(name.encode()) > NAME_BYTES_MAX or not name.isprintable():
             raise InvalidName(f"node name {name!r} must be 1 to {NAME_BYTES_MAX} printable bytes")
-        self.objections: Callable[[Mapping[str, Mapping[str, str]]], Mapping[str, str]] = lambda news: {}
+        self.objections: Callable[[Mapping[str, Mapping[str, str]]], Mapping[str, str]] = (
+            lambda changed_tags: {}
+        )
         """A callback that vets new and changed members. It maps {name: tags} to {rejected name: reason}."""
         super().__init__(name, address, serf_messages.encode_tags(tags), config, random, now_ns)
         self._clock, self._event_clock, self._query_clock = LamportClock(), LamportClock(), LamportClock()
-        self._records: Layered[_Record] = Layered({})
-        self._failed: dict[str, _Record] = {}
-        self._left: dict[str, _Record] = {}
-        self._kept_intents: dict[str, _KeptIntent] = {}
+        self._records: CopyOnWriteDict[_MemberRecord] = CopyOnWriteDict({})
+        self._failed: dict[str, _MemberRecord] = {}
+        self._left: dict[str, _MemberRecord] = {}
+        self._buffered_intents: dict[str, _BufferedIntent] = {}
         self._intents_queue = TransmitQueue(_QUEUE_DEPTH_MAX)
         self._events_queue = TransmitQueue(_QUEUE_DEPTH_MAX)
         self._events: list[Events | None] = [None] * config.event_buffer
         self._event_time_min = 0
-        self._asked = queries.Asked(config.event_buffer)
-        self._questions: dict[int, _Question] = {}
+        self._recent_queries = queries.RecentQueries(config.event_buffer)
+        self._open_queries: dict[int, _OpenQuery] = {}
         self._joins_pending = 0
         self._coordinates = Coordinates(name, random)
         self._phase: _Phase = "member"
         self._leave_timer: Timer | None = None
         self._on_alive(self._me)
-        self._timers.at(now_ns + config.reap_interval_ns, self._reap_tick)
-        self._timers.at(now_ns + config.reconnect_interval_ns, self._reconnect_tick)
+        self._timers.call_at(now_ns + config.reap_interval_ns, self._reap_tick)
+        self._timers.call_at(now_ns + config.reconnect_interval_ns, self._reconnect_tick)
 
     # --- interface for the shell
 
-    def _objections(self, alive: Iterable[tuple[str, bytes]]) -> Mapping[str, str]:
-        news = {}
+    def _find_rejected_members(self, alive: Iterable[tuple[str, bytes]]) -> Mapping[str, str]:
+        changed_tags = {}
         for name, meta in alive:
             known = self._table.get(name)
-            if known is None or known.gone or known.meta != meta:
+            if known is None or known.is_gone or known.meta != meta:
                 try:
-                    news[name] = serf_messages.decode_tags(meta)
+                    changed_tags[name] = serf_messages.decode_tags(meta)
                 except Malformed:
-                    news[name] = {}
-        return self.objections(news) if news else {}
+                    changed_tags[name] = {}
+        return self.objections(changed_tags) if changed_tags else {}
 
     def members(self) -> list[Member]:
         """Return all known members, including this agent, sorted by name."""
-        return [self._member(self._records[name]) for name in sorted(self._records)]
+        return [self._make_member(self._records[name]) for name in sorted(self._records)]
 
     def member(self, name: str) -> Member | None:
         """Return the member with this name, or None if it is unknown."""
         record = self._records.get(name)
-        return None if record is None else self._member(record)
+        return None if record is None else self._make_member(record)
 
     @property
     def coordinate(self) -> Coordinate:
@@ -194,14 +196,14 @@ class Gossip(Memberlist):
 
         User events from before the join are not delivered.
         """
-        self._advance(now_ns)
-        joining = _Joining(len(addresses))
+        self._advance_clock(now_ns)
+        joining = _PendingJoin(len(addresses))
         for address in addresses:
             if self._phase != "member":
                 self._effects.append(JoinFinished(address, "this agent is leaving"))
                 continue
             self._joins_pending += 1
-            self._start_push_pull(address, join=True, done=partial(self._join_done, joining, address))
+            self._start_push_pull(address, join=True, done=partial(self._on_join_done, joining, address))
 
     def leave(self, now_ns: int) -> None:
         """Leave gracefully: broadcast a leave intent, then this agent's death, and wait for both to
@@ -210,36 +212,38 @@ class Gossip(Memberlist):
         `LeaveFinished` follows within 2 × `broadcast_timeout_ns` + `leave_propagate_delay_ns`, or at once if
         no other member is alive. Further calls do nothing. To rejoin, create a new `Gossip`.
         """
-        self._advance(now_ns)
+        self._advance_clock(now_ns)
         if self._phase != "member":
             return
         self._phase = "leaving"
         intent = LeaveIntent(self._clock.time, self.name)
         self._clock.increment()
-        self._leave_intent(intent)
+        self._handle_leave_intent(intent)
         if self._table.live <= 1:
-            self._depart()
+            self._announce_own_death()
             return
-        self._leave_timer = self._timers.at(self._now + self.config.broadcast_timeout_ns, self._depart)
-        self._queue(self._intents_queue, intent, on_done=self._depart)
+        self._leave_timer = self._timers.call_at(
+            self._now + self.config.broadcast_timeout_ns, self._announce_own_death
+        )
+        self._queue_broadcast(self._intents_queue, intent, on_done=self._announce_own_death)
 
     def force_leave(self, name: str, prune: bool, now_ns: int) -> bool:
         """Mark a failed member as left on all agents, or remove it with `prune`. Return whether it is known.
 
         A member that is alive refutes the intent.
         """
-        self._advance(now_ns)
+        self._advance_clock(now_ns)
         known = name in self._records
         intent = LeaveIntent(self._clock.time, name, prune)
         self._clock.increment()
-        self._leave_intent(intent)
-        self._queue(self._intents_queue, intent)
+        self._handle_leave_intent(intent)
+        self._queue_broadcast(self._intents_queue, intent)
         return known
 
     def set_tags(self, tags: Mapping[str, str], now_ns: int) -> None:
         """Replace and broadcast this agent's tags, unless it has left. Raises `TooLarge` above 512 bytes."""
         meta = serf_messages.encode_tags(tags)
-        self._advance(now_ns)
+        self._advance_clock(now_ns)
         if self._leaving:
             return
         self._change_meta(meta)
@@ -247,21 +251,21 @@ class Gossip(Memberlist):
 
     def fire(self, name: str, payload: bytes, coalesce: bool, now_ns: int) -> None:
         """Send a user event to all members, including this agent. Raises `TooLarge`."""
-        self._advance(now_ns)
+        self._advance_clock(now_ns)
         event = EventMessage(self._event_clock.time, name, payload, coalesce)
         size, size_max = len(serf_messages.encode(event)), self.config.user_event_bytes_max
         if size > size_max:
             raise TooLarge(f"user event {name!r} takes {size} bytes, {size_max} are allowed")
         self._event_clock.increment()
-        self._event(event)
-        self._queue(self._events_queue, event)
+        self._handle_user_event(event)
+        self._queue_broadcast(self._events_queue, event)
 
     def ask(self, name: str, payload: bytes, relay_factor: int, now_ns: int) -> int:
         """Send a query to all members, including this agent, and return its id.
 
         An `Answers` effect with that id follows. Raises `TooLarge`.
         """
-        self._advance(now_ns)
+        self._advance_clock(now_ns)
         id_ = self._random.getrandbits(31)
         query = Query(
             self._query_clock.time, id_, name, payload, self._me.address, self.name, relay_factor=relay_factor
@@ -270,14 +274,14 @@ class Gossip(Memberlist):
         encoded = queries.encode(query, timeout_ns)
         if len(encoded) > queries.BYTES_MAX:
             raise TooLarge(f"query {name!r} takes {len(encoded)} bytes, {queries.BYTES_MAX} are allowed")
-        timer = self._timers.at(self._now + timeout_ns, partial(self._close_question, id_))
-        self._questions[id_] = _Question(query.lamport_time, self._table.live, timer, {})
-        self._query(encoded)
+        timer = self._timers.call_at(self._now + timeout_ns, partial(self._close_query, id_))
+        self._open_queries[id_] = _OpenQuery(query.lamport_time, self._table.live, timer, {})
+        self._handle_query(encoded)
         return id_
 
     def answer(self, query: Query, payload: bytes, now_ns: int) -> None:
         """Send `payload` to the originator of `query` as this agent's response."""
-        self._advance(now_ns)
+        self._advance_clock(now_ns)
         self._respond(query, queries.Response(query.lamport_time, query.id, self.name, payload))
 
     # --- membership events from memberlist
@@ -285,7 +289,7 @@ class Gossip(Memberlist):
     def _on_alive(self, node: Node) -> None:
         record = self._records.get(node.name)
         if record is None:
-            record = _Record(
+            record = _MemberRecord(
                 name=node.name,
                 address=node.address,
                 tags={},
@@ -296,54 +300,54 @@ class Gossip(Memberlist):
                 changed_ns=self._now,
             )
             self._records[node.name] = record
-            kept = self._kept_intents.pop(node.name, None)
+            kept = self._buffered_intents.pop(node.name, None)
             if kept is not None:
                 record.status_time = kept.intent.lamport_time
                 if isinstance(kept.intent, LeaveIntent):
                     record.status = "leaving"
         else:
-            record = self._records.own(node.name)
+            record = self._records.get_mutable(node.name)
             record.status = "alive"
             record.changed_ns = self._now
             self._failed.pop(node.name, None)
             self._left.pop(node.name, None)
-        self._copy(node, record)
-        self._changed("joined", record)
+        self._copy_node_to_record(node, record)
+        self._emit_change("joined", record)
 
     def _on_update(self, node: Node) -> None:
         record = self._records.get(node.name)
         if record is not None:
-            record = self._records.own(node.name)
-            self._copy(node, record)
-            self._changed("updated", record)
+            record = self._records.get_mutable(node.name)
+            self._copy_node_to_record(node, record)
+            self._emit_change("updated", record)
 
     def _on_suspect(self, node: Node) -> None:
         record = self._records.get(node.name)
         if record is not None:
-            self._changed("suspected", record)
+            self._emit_change("suspected", record)
 
     def _on_cleared(self, node: Node) -> None:
         record = self._records.get(node.name)
         if record is not None:
-            self._changed("cleared", record)
+            self._emit_change("cleared", record)
 
     def _on_gone(self, node: Node) -> None:
         record = self._records.get(node.name)
         if record is None or record.status in ("left", "failed"):
             return
-        record = self._records.own(node.name)
-        self._copy(node, record)
+        record = self._records.get_mutable(node.name)
+        self._copy_node_to_record(node, record)
         record.changed_ns = self._now
         if record.status == "leaving" or node.state is LEFT:
             record.status = "left"
             self._left[record.name] = record
-            self._changed("left", record)
+            self._emit_change("left", record)
         else:
             record.status, record.tried_ns = "failed", 0
             self._failed[record.name] = record
-            self._changed("failed", record)
+            self._emit_change("failed", record)
 
-    def _copy(self, node: Node, record: _Record) -> None:
+    def _copy_node_to_record(self, node: Node, record: _MemberRecord) -> None:
         record.address, record.versions, record.incarnation = node.address, node.versions, node.incarnation
         try:
             record.tags = serf_messages.decode_tags(node.meta)
@@ -351,10 +355,10 @@ class Gossip(Memberlist):
             self._warn(f"{node.name} has no tags: {error}")
             record.tags = {}
 
-    def _changed(self, change: Change, record: _Record) -> None:
-        self._effects.append(MemberChanged(change, self._member(record)))
+    def _emit_change(self, change: Change, record: _MemberRecord) -> None:
+        self._effects.append(MemberChanged(change, self._make_member(record)))
 
-    def _member(self, record: _Record) -> Member:
+    def _make_member(self, record: _MemberRecord) -> Member:
         node = self._table.get(record.name)
         return Member(
             name=record.name,
@@ -369,12 +373,12 @@ class Gossip(Memberlist):
 
     # --- intents
 
-    def _leave_intent(self, intent: LeaveIntent) -> bool:
+    def _handle_leave_intent(self, intent: LeaveIntent) -> bool:
         """Apply a leave intent, and return whether to rebroadcast it."""
         self._clock.witness(intent.lamport_time)
         record = self._records.get(intent.node)
         if record is None:
-            return self._keep(intent)
+            return self._buffer_intent(intent)
         if record.name == self.name and self._phase == "member":
             # An intent with an equal time is another agent's, and may have arrived first elsewhere. Refute it
             # too.
@@ -383,7 +387,7 @@ class Gossip(Memberlist):
             return False
         if intent.lamport_time <= record.status_time:
             return False
-        record = self._records.own(intent.node)
+        record = self._records.get_mutable(intent.node)
         record.status_time = intent.lamport_time
         if record.status == "alive":
             record.status = "leaving"
@@ -391,61 +395,61 @@ class Gossip(Memberlist):
             record.status = "left"
             del self._failed[record.name]
             self._left[record.name] = record
-            self._changed("left", record)
+            self._emit_change("left", record)
         if intent.prune and record.name != self.name:
             self._prune(record)
         return True
 
-    def _join_intent(self, intent: JoinIntent) -> bool:
+    def _handle_join_intent(self, intent: JoinIntent) -> bool:
         """Apply a join intent, and return whether to rebroadcast it."""
         self._clock.witness(intent.lamport_time)
         record = self._records.get(intent.node)
         if record is None:
-            return self._keep(intent)
+            return self._buffer_intent(intent)
         if intent.lamport_time <= record.status_time:
             return False
-        record = self._records.own(intent.node)
+        record = self._records.get_mutable(intent.node)
         record.status_time = intent.lamport_time
         if record.status == "leaving":
             record.status = "alive"
-            self._changed("updated", record)  # Observers that list only alive members need this event.
+            self._emit_change("updated", record)  # Observers that list only alive members need this event.
         return True
 
-    def _keep(self, intent: JoinIntent | LeaveIntent) -> bool:
-        kept = self._kept_intents.get(intent.node)
+    def _buffer_intent(self, intent: JoinIntent | LeaveIntent) -> bool:
+        kept = self._buffered_intents.get(intent.node)
         if kept is not None and intent.lamport_time <= kept.intent.lamport_time:
             return False
-        self._kept_intents[intent.node] = _KeptIntent(intent, self._now)
+        self._buffered_intents[intent.node] = _BufferedIntent(intent, self._now)
         return True
 
     def _announce_join(self) -> None:
         """Broadcast a join intent for this agent that is newer than all known intents."""
         intent = JoinIntent(self._clock.time, self.name)
-        self._join_intent(intent)
-        self._queue(self._intents_queue, intent)
+        self._handle_join_intent(intent)
+        self._queue_broadcast(self._intents_queue, intent)
 
-    def _prune(self, record: _Record) -> None:
+    def _prune(self, record: _MemberRecord) -> None:
         """Remove a member. If it is leaving, first give it time to finish."""
         if record.status == "leaving":
             delay_ns = self.config.broadcast_timeout_ns + self.config.leave_propagate_delay_ns
-            self._timers.at(self._now + delay_ns, partial(self._prune_left, record))
+            self._timers.call_at(self._now + delay_ns, partial(self._prune_left, record))
         else:
-            self._forget(record)
+            self._erase_member(record)
 
-    def _prune_left(self, record: _Record) -> None:
+    def _prune_left(self, record: _MemberRecord) -> None:
         if self._left.get(record.name) is record:
-            self._forget(record)
+            self._erase_member(record)
 
-    def _forget(self, record: _Record) -> None:
+    def _erase_member(self, record: _MemberRecord) -> None:
         del self._records[record.name]
         self._failed.pop(record.name, None)
         self._left.pop(record.name, None)
         self._coordinates.forget(record.name)
-        self._changed("reaped", record)
+        self._emit_change("reaped", record)
 
     # --- joining and leaving
 
-    def _join_done(self, joining: _Joining, address: Address, error: str) -> None:
+    def _on_join_done(self, joining: _PendingJoin, address: Address, error: str) -> None:
         self._joins_pending -= 1
         joining.pending -= 1
         joining.succeeded |= not error
@@ -453,26 +457,26 @@ class Gossip(Memberlist):
         if joining.pending == 0 and joining.succeeded and self._phase == "member":
             self._announce_join()
 
-    def _depart(self) -> None:
+    def _announce_own_death(self) -> None:
         """Broadcast this agent's death, after its leave intent was sent or timed out."""
         if self._leaving:
             return
         self._leaving = True
         self._cancel_leave_timer()
         alone = self._table.live <= 1
-        self._dead(Dead(self._me.incarnation, self.name, self.name))
+        self._handle_dead(Dead(self._me.incarnation, self.name, self.name))
         if alone:
             self._finish_leave()
         else:
             timeout_ns = self._now + self.config.broadcast_timeout_ns
-            self._leave_timer = self._timers.at(timeout_ns, self._on_departure_sent)
+            self._leave_timer = self._timers.call_at(timeout_ns, self._on_departure_sent)
 
     def _on_departure_sent(self) -> None:
         """Stay up for the propagation delay, to ack probes from members that have not seen the leave yet."""
         if self._phase == "leaving":
             self._phase = "lingering"
             self._cancel_leave_timer()
-            self._timers.at(self._now + self.config.leave_propagate_delay_ns, self._finish_leave)
+            self._timers.call_at(self._now + self.config.leave_propagate_delay_ns, self._finish_leave)
 
     def _finish_leave(self) -> None:
         self._phase = "left"
@@ -486,16 +490,16 @@ class Gossip(Memberlist):
 
     def _reap_tick(self) -> None:
         """Remove members that failed or left long ago, and expired buffered intents."""
-        self._timers.at(self._now + self.config.reap_interval_ns, self._reap_tick)
+        self._timers.call_at(self._now + self.config.reap_interval_ns, self._reap_tick)
         for gone, timeout_ns in (
             (self._failed, self.config.reconnect_timeout_ns),
             (self._left, self.config.tombstone_timeout_ns),
         ):
             for record in [each for each in gone.values() if self._now - each.changed_ns > timeout_ns]:
-                self._forget(record)
+                self._erase_member(record)
         expired_ns = self._now - self.config.recent_intent_timeout_ns
-        self._kept_intents = {
-            name: kept for name, kept in self._kept_intents.items() if kept.received_ns >= expired_ns
+        self._buffered_intents = {
+            name: kept for name, kept in self._buffered_intents.items() if kept.received_ns >= expired_ns
         }
 
     def _reconnect_tick(self) -> None:
@@ -505,20 +509,20 @@ class Gossip(Memberlist):
         repeatedly while a live but isolated one waits.)
         """
         alive = len(self._records) - len(self._failed) - len(self._left)
-        chance = formulas.reconnect_probability(len(self._failed), alive)
-        if self._phase != "member" or self._random.random() >= chance:
-            self._reconnect_later("")
+        probability = formulas.reconnect_probability(len(self._failed), alive)
+        if self._phase != "member" or self._random.random() >= probability:
+            self._schedule_reconnect("")
             return
         longest_ago_ns = min(record.tried_ns for record in self._failed.values())
         waiting = [record for record in self._failed.values() if record.tried_ns == longest_ago_ns]
         record = self._random.choice(waiting)
         record.tried_ns = self._now
-        self._start_push_pull(record.address, join=True, done=self._reconnect_later)
+        self._start_push_pull(record.address, join=True, done=self._schedule_reconnect)
 
-    def _reconnect_later(self, error: str) -> None:
+    def _schedule_reconnect(self, error: str) -> None:
         """Schedule the next reconnect tick. `error` is ignored, because a failed member is expected to be
         unreachable."""
-        self._timers.at(self._now + self.config.reconnect_interval_ns, self._reconnect_tick)
+        self._timers.call_at(self._now + self.config.reconnect_interval_ns, self._reconnect_tick)
 
     # --- pings
 
@@ -527,13 +531,13 @@ class Gossip(Memberlist):
 
     def _on_ack(self, name: str, round_trip_ns: int, payload: bytes) -> None:
         try:
-            self._coordinates.measured(name, round_trip_ns, payload)
+            self._coordinates.record_ack(name, round_trip_ns, payload)
         except (Malformed, ValueError) as error:
             self._warn(f"the coordinate of {name} is no use: {error}")
 
     # --- messages
 
-    def _queue(
+    def _queue_broadcast(
         self,
         queue: TransmitQueue,
         message: serf_messages.Message,
@@ -541,15 +545,15 @@ class Gossip(Memberlist):
     ) -> None:
         queue.add(wire.encode(wire.User(serf_messages.encode(message))), on_done=on_done)
 
-    def _query(self, payload: bytes) -> None:
+    def _handle_query(self, payload: bytes) -> None:
         """Rebroadcast a new query, and deliver it if this agent passes its filters. Raises Malformed."""
         query = queries.decode(payload)
         self._query_clock.witness(query.lamport_time)
-        if not self._asked.is_news(query, self._query_clock.time):
+        if not self._recent_queries.add_if_new(query, self._query_clock.time):
             return
-        if queries.spreads(query):
+        if queries.should_rebroadcast(query):
             self._events_queue.add(wire.encode(wire.User(payload)))
-        if queries.is_for(query, self.name, self._records[self.name].tags):
+        if queries.passes_filters(query, self.name, self._records[self.name].tags):
             if queries.wants_ack(query):
                 self._respond(query, queries.Response(query.lamport_time, query.id, self.name, b"", True))
             self._effects.append(query)
@@ -560,48 +564,48 @@ class Gossip(Memberlist):
         Source: Serf's `relayResponse`.
         """
         if query.asker == self._me.address:
-            self._take_response(response)
+            self._record_response(response)
             return
         message = queries.encode_response(response)
         self._send(query.asker, wire.encode(wire.User(message)), self._table.get(query.asker_name))
         if 0 < query.relay_factor < len(self._records):
             relay = wire.encode(wire.User(queries.encode_relay(query.asker, query.asker_name, message)))
-            for node in self._table.pick(query.relay_factor, self._relays_answers):
+            for node in self._table.pick(query.relay_factor, self._can_relay):
                 self._send(node.address, relay, node)
 
-    def _relays_answers(self, node: Node) -> bool:
+    def _can_relay(self, node: Node) -> bool:
         return node is not self._me and node.state is ALIVE and node.versions[1] >= _PROTOCOL_RELAY
 
-    def _relay(self, payload: bytes) -> None:
+    def _relay_response(self, payload: bytes) -> None:
         """Forward a relayed response to the query's originator. Raises Malformed."""
         to, name, message = queries.decode_relay(payload)
         self._send(to, wire.encode(wire.User(message)), self._table.get(name))
 
-    def _take_response(self, response: queries.Response) -> None:
+    def _record_response(self, response: queries.Response) -> None:
         """Record a response to an open query. Acks, duplicates and late responses are ignored."""
-        question = self._questions.get(response.id)
+        question = self._open_queries.get(response.id)
         if question is None or question.lamport_time != response.lamport_time or response.is_ack:
             return
         question.payloads.setdefault(response.node, response.payload)
         if len(question.payloads) >= question.asked:
             question.timer.cancel()
-            self._close_question(response.id)
+            self._close_query(response.id)
 
-    def _close_question(self, id_: int) -> None:
-        question = self._questions.pop(id_)
+    def _close_query(self, id_: int) -> None:
+        question = self._open_queries.pop(id_)
         self._effects.append(Answers(id_, question.payloads, question.asked))
 
-    def _user_message(self, payload: bytes) -> None:
+    def _on_user_message(self, payload: bytes) -> None:
         try:
             match payload[:1]:
                 case queries.KIND:
-                    self._query(payload)
+                    self._handle_query(payload)
                     return
                 case queries.RESPONSE:
-                    self._take_response(queries.decode_response(payload))
+                    self._record_response(queries.decode_response(payload))
                     return
                 case queries.RELAY:
-                    self._relay(payload)
+                    self._relay_response(payload)
                     return
             message = serf_messages.decode(payload)
         except Malformed as error:
@@ -609,27 +613,27 @@ class Gossip(Memberlist):
             return
         match message:
             case LeaveIntent():
-                news, queue = self._leave_intent(message), self._intents_queue
+                is_new, queue = self._handle_leave_intent(message), self._intents_queue
             case JoinIntent():
-                news, queue = self._join_intent(message), self._intents_queue
+                is_new, queue = self._handle_join_intent(message), self._intents_queue
             case EventMessage():
-                news, queue = self._event(message), self._events_queue
+                is_new, queue = self._handle_user_event(message), self._events_queue
             case None:
                 return
-        if news:
-            self._queue(queue, message)
+        if is_new:
+            self._queue_broadcast(queue, message)
 
-    def _user_broadcasts(self, bytes_free: int, count_max: int) -> list[bytes]:
+    def _take_user_broadcasts(self, bytes_free: int, count_max: int) -> list[bytes]:
         limit = self._retransmit_limit()
         intents = self._intents_queue.take(bytes_free, wire.COMPOUND_OVERHEAD, limit, count_max)
-        bytes_free -= wire.joined_size(intents)
+        bytes_free -= wire.compound_size(intents)
         events = self._events_queue.take(bytes_free, wire.COMPOUND_OVERHEAD, limit, count_max - len(intents))
         return intents + events
 
     def _has_broadcasts(self) -> bool:
         return super()._has_broadcasts() or len(self._intents_queue) > 0 or len(self._events_queue) > 0
 
-    def _event(self, event: EventMessage) -> bool:
+    def _handle_user_event(self, event: EventMessage) -> bool:
         """Deliver a user event unless it is a duplicate or too old, and return whether to rebroadcast it."""
         self._event_clock.witness(event.lamport_time)
         size = self.config.event_buffer
@@ -647,7 +651,7 @@ class Gossip(Memberlist):
 
     # --- push/pull
 
-    def _user_state(self, join: bool) -> bytes:
+    def _encode_user_state(self, join: bool) -> bytes:
         state = UserState(
             lamport_time=self._clock.time,
             status_times={record.name: record.status_time for record in self._records.values()},
@@ -673,22 +677,24 @@ class Gossip(Memberlist):
         for name in left:
             # The leave intent must have been newer than the member's status time.
             time = min(remote.status_times.get(name, 0) + 1, serf_messages.LAMPORT_MAX)
-            self._leave_intent(LeaveIntent(time, name))
+            self._handle_leave_intent(LeaveIntent(time, name))
         get, now = self._records.get, self._clock.time
         for name, time in remote.status_times.items():
             record = get(name)
             known = record is not None and time <= record.status_time and time < now
             if not known and name not in left:
-                self._join_intent(JoinIntent(time, name))
+                self._handle_join_intent(JoinIntent(time, name))
         if join and self._joins_pending:
             self._event_time_min = max(self._event_time_min, remote.event_time)
         for events in remote.events:
             if events is not None:
                 for event_name, payload in events.events:
-                    self._event(EventMessage(events.lamport_time, event_name, payload, coalesce=False))
+                    self._handle_user_event(
+                        EventMessage(events.lamport_time, event_name, payload, coalesce=False)
+                    )
 
 
-def acquaint(cores: Sequence[Gossip]) -> None:
+def join_instantly(cores: Sequence[Gossip]) -> None:
     """Make new agents in one process members of one converged pool, without exchanging messages.
 
     The agents share their member records copy-on-write, so memory stays far below agents × members.
@@ -696,5 +702,5 @@ def acquaint(cores: Sequence[Gossip]) -> None:
     nodes = {core.name: copy.copy(core._me) for core in cores}
     records = {core.name: copy.copy(core._records[core.name]) for core in cores}
     for core in cores:
-        core._acquaint(nodes)
-        core._records = Layered(records)
+        core._add_shared_nodes(nodes)
+        core._records = CopyOnWriteDict(records)

@@ -111,14 +111,16 @@ def decode(data: bytes) -> Message | None:
     match data[0]:
         case _Kind.LEAVE:
             fields = Fields("leave intent", wire.unpack(data[1:]))
-            return LeaveIntent(_time(fields, "LTime"), fields.name("Node"), fields.boolean("Prune"))
+            return LeaveIntent(
+                _read_lamport_time(fields, "LTime"), fields.name("Node"), fields.boolean("Prune")
+            )
         case _Kind.JOIN:
             fields = Fields("join intent", wire.unpack(data[1:]))
-            return JoinIntent(_time(fields, "LTime"), fields.name("Node"))
+            return JoinIntent(_read_lamport_time(fields, "LTime"), fields.name("Node"))
         case _Kind.USER_EVENT:
             fields = Fields("user event", wire.unpack(data[1:]))
             return EventMessage(
-                _time(fields, "LTime"),
+                _read_lamport_time(fields, "LTime"),
                 fields.text("Name"),
                 fields.octets("Payload", wire.PACKET_BYTES_MAX),
                 fields.boolean("CC"),
@@ -157,14 +159,14 @@ def decode_state(data: bytes) -> UserState:
     if not isinstance(times, dict) or not all(
         type(time) is int and 0 <= time <= LAMPORT_MAX for time in times.values()
     ):
-        raise fields.wrong("StatusLTimes", "is not a map of Lamport times")
+        raise fields.make_error("StatusLTimes", "is not a map of Lamport times")
     return UserState(
-        lamport_time=_time(fields, "LTime"),
-        status_times=dict(zip(_names(fields, "StatusLTimes", times), times.values(), strict=True)),
-        left=tuple(_names(fields, "LeftMembers", _list(fields, "LeftMembers"))),
-        event_time=_time(fields, "EventLTime"),
-        events=_decode_event_buffer(_list(fields, "Events")),
-        query_time=_time(fields, "QueryLTime"),
+        lamport_time=_read_lamport_time(fields, "LTime"),
+        status_times=dict(zip(_decode_names(fields, "StatusLTimes", times), times.values(), strict=True)),
+        left=tuple(_decode_names(fields, "LeftMembers", _read_list(fields, "LeftMembers"))),
+        event_time=_read_lamport_time(fields, "EventLTime"),
+        events=_decode_event_buffer(_read_list(fields, "Events")),
+        query_time=_read_lamport_time(fields, "QueryLTime"),
     )
 
 
@@ -198,27 +200,27 @@ def _decode_event_buffer(values: list[object]) -> tuple[Events | None, ...]:
 def _decode_events(value: object) -> Events:
     fields = Fields("events", value)
     events = []
-    for item in _list(fields, "Events"):
+    for item in _read_list(fields, "Events"):
         event = Fields("event", item)
         events.append((event.text("Name"), event.octets("Payload", wire.PACKET_BYTES_MAX)))
-    return Events(_time(fields, "LTime"), tuple(events))
+    return Events(_read_lamport_time(fields, "LTime"), tuple(events))
 
 
-def _time(fields: Fields, field: str) -> int:
+def _read_lamport_time(fields: Fields, field: str) -> int:
     return fields.integer(field, LAMPORT_MAX)
 
 
-def _list(fields: Fields, field: str) -> list[object]:
+def _read_list(fields: Fields, field: str) -> list[object]:
     value = fields.raw(field)
     if value is None:
         return []
     if not isinstance(value, list):
-        raise fields.wrong(field, "is not an array")
+        raise fields.make_error(field, "is not an array")
     return value
 
 
-def _names(fields: Fields, field: str, values: Iterable[Any]) -> list[str]:
+def _decode_names(fields: Fields, field: str, values: Iterable[Any]) -> list[str]:
     try:
         return [value.decode() for value in values]
     except (AttributeError, UnicodeDecodeError):
-        raise fields.wrong(field, "holds a name that is not UTF-8") from None
+        raise fields.make_error(field, "holds a name that is not UTF-8") from None

@@ -28,12 +28,12 @@ class StreamReader:
 
     def __init__(self) -> None:
         self._kind: int | None = None
-        self._unpacker = _unpacker()
+        self._unpacker = _make_unpacker()
         self._received = 0
         self._header: Fields | None = None
         self._body = bytearray()
         """The bytes of a push/pull that were fed to the unpacker."""
-        self._whole = 0
+        self._parsed_bytes = 0
         """The offset in `_body` at which the last complete value ends."""
         self._nodes: list[wire.NodeState] = []
         self._tail: bytearray | None = None
@@ -59,27 +59,27 @@ class StreamReader:
     def _read(self) -> wire.StreamMessage | None:
         match self._kind:
             case Kind.COMPRESS if self._compressible:
-                value = self._next()
-                return None if value is _MISSING else self._decompressed(value)
+                value = self._next_value()
+                return None if value is _MISSING else self._decompress(value)
             case Kind.PUSH_PULL:
                 return self._read_push_pull()
             case Kind.USER:
                 payload = self._read_tail("user message", "UserMsgLen")
                 return None if payload is None else wire.User(payload)
             case Kind.PING | Kind.ACK | Kind.ERROR:
-                value = self._next()
-                return None if value is _MISSING else self._decoded(value)
+                value = self._next_value()
+                return None if value is _MISSING else self._decode_simple(value)
             case Kind.ENCRYPT:
                 raise Malformed("it is encrypted, and this agent has no key (encrypt)")
             case _:
                 raise Malformed(f"message type {self._kind} on a stream")
 
-    def _decoded(self, value: object) -> wire.Ping | wire.Ack | wire.ErrorReply:
+    def _decode_simple(self, value: object) -> wire.Ping | wire.Ack | wire.ErrorReply:
         if self._kind == Kind.PING:
             return wire.decode_ping(value)
         return wire.decode_ack(value) if self._kind == Kind.ACK else wire.decode_error(value)
 
-    def _decompressed(self, value: object) -> wire.StreamMessage:
+    def _decompress(self, value: object) -> wire.StreamMessage:
         inner = StreamReader()
         inner._compressible = False
         message = inner.feed(wire.decode_compressed(value, wire.STREAM_BYTES_MAX))
@@ -104,10 +104,10 @@ class StreamReader:
 
     def _read_header(self, name: str) -> Fields | None:
         if self._header is None:
-            value = self._next()
+            value = self._next_value()
             if value is not _MISSING:
                 self._header = Fields(name, value)
-                self._whole = self._unpacker.tell()
+                self._parsed_bytes = self._unpacker.tell()
         return self._header
 
     def _read_tail(self, name: str, field: str) -> bytes | None:
@@ -122,7 +122,7 @@ class StreamReader:
             self._tail = bytearray(self._unpacker.read_bytes(self._received))
         return bytes(self._tail[:size]) if len(self._tail) >= size else None
 
-    def _next(self) -> object:
+    def _next_value(self) -> object:
         """Return the next msgpack value, or `_MISSING` if it is incomplete."""
         try:
             return self._unpacker.unpack()
@@ -139,14 +139,14 @@ class StreamReader:
             return None
         except wire.MSGPACK_ERRORS as error:
             raise Malformed(f"not msgpack: {str(error) or type(error).__name__}") from None
-        start, self._whole = self._whole, self._unpacker.tell()
-        return bytes(self._body[start : self._whole])
+        start, self._parsed_bytes = self._parsed_bytes, self._unpacker.tell()
+        return bytes(self._body[start : self._parsed_bytes])
 
 
 _MISSING = object()
 
 
-def _unpacker() -> msgpack.Unpacker:
+def _make_unpacker() -> msgpack.Unpacker:
     # The limits are on single values: a compress message holds one long string, every other value is small.
     size = wire.STREAM_BYTES_MAX
     return msgpack.Unpacker(

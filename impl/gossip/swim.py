@@ -48,11 +48,11 @@ INCARNATION_STEP_MAX = 2**16
 """The most that one update can raise an incarnation. An accusation at INCARNATION_MAX could not be
 refuted."""
 
-News = TypeVar("News", Alive, Suspect, Dead)
+Update = TypeVar("Update", Alive, Suspect, Dead)
 
 
 @dataclass(slots=True)
-class _Trial:
+class _SuspicionTimer:
     """A running suspicion and the timer for its timeout."""
 
     suspicion: Suspicion
@@ -73,7 +73,7 @@ class Swim:
         self._timers = Timers()
         self._table = Table(random, config.gossip_to_the_dead_ns, config.tombstone_timeout_ns)
         self._broadcasts = TransmitQueue()
-        self._trials: dict[str, _Trial] = {}
+        self._suspicion_timers: dict[str, _SuspicionTimer] = {}
         self._health = 0
         self._leaving = False
         host, port = address
@@ -117,173 +117,176 @@ class Swim:
 
     # --- membership updates
 
-    def _alive(self, news: Alive) -> None:
-        if news.node == self.name:
-            self._alive_ourselves(news)
+    def _handle_alive(self, update: Alive) -> None:
+        if update.node == self.name:
+            self._handle_alive_about_self(update)
             return
-        if news.versions[0] == 0 or news.versions[0] > news.versions[1]:
-            self._warn(f"ignoring {news.node}: its protocol versions are {news.versions[:3]}")
+        if update.versions[0] == 0 or update.versions[0] > update.versions[1]:
+            self._warn(f"ignoring {update.node}: its protocol versions are {update.versions[:3]}")
             return
-        node = self._table.get(news.node)
+        node = self._table.get(update.node)
         moves = False
         if node is None:
             node = Node(
-                name=news.node,
-                address_bytes=news.address,
-                port=news.port,
-                address=wire.address_of(news.address, news.port),
-                meta=news.meta,
-                versions=news.versions,
+                name=update.node,
+                address_bytes=update.address,
+                port=update.port,
+                address=wire.address_of(update.address, update.port),
+                meta=update.meta,
+                versions=update.versions,
                 incarnation=-1,
                 state=DEAD,
                 changed_ns=self._now,
             )
             self._table.add(node)
-        elif node.address != wire.address_of(news.address, news.port):
-            moves = self._may_move(node)
+        elif node.address != wire.address_of(update.address, update.port):
+            moves = self._can_reclaim_name(node)
             if not moves:
+                claimant = _format_address(wire.address_of(update.address, update.port))
                 self._warn(
-                    f"name conflict: {news.node} is {node.state.name.lower()} at {_show(node.address)}, "
-                    f"and claimed by {_show(wire.address_of(news.address, news.port))}"
+                    f"name conflict: {update.node} is {node.state.name.lower()} at "
+                    f"{_format_address(node.address)}, and claimed by {claimant}"
                 )
                 return
-        if not moves and not self._alive_is_news(node, news):
+        if not moves and not self._is_newer_alive(node, update):
             return
-        news = self._within_reach(news, node)
-        node = self._table.to_change(node)
-        self._acquit(node)
-        self._broadcast(news)
+        update = self._cap_incarnation(update, node)
+        node = self._table.get_mutable(node)
+        self._cancel_suspicion(node)
+        self._broadcast(update)
         was, meta_was = node.state, node.meta
-        node.incarnation, node.meta, node.versions = news.incarnation, news.meta, news.versions
-        node.move_to(news.address, news.port)
+        node.incarnation, node.meta, node.versions = update.incarnation, update.meta, update.versions
+        node.move_to(update.address, update.port)
         if was is not ALIVE:
-            self._table.change(node, ALIVE, self._now)
+            self._table.set_state(node, ALIVE, self._now)
         if was in (DEAD, LEFT):
             self._on_alive(node)
             return
         if was is SUSPECT:
             self._on_cleared(node)
-        if meta_was != news.meta:
+        if meta_was != update.meta:
             self._on_update(node)
 
-    def _alive_is_news(self, node: Node, news: Alive) -> bool:
+    def _is_newer_alive(self, node: Node, update: Alive) -> bool:
         """Return whether an alive update has a higher incarnation than the known one (SWIM section 4.2)."""
-        return news.incarnation > node.incarnation
+        return update.incarnation > node.incarnation
 
-    def _alive_ourselves(self, news: Alive) -> None:
+    def _handle_alive_about_self(self, update: Alive) -> None:
         """Handle an alive update about this node. It may predate a restart, or come from a name conflict."""
-        if self._leaving or news.incarnation < self._me.incarnation:
+        if self._leaving or update.incarnation < self._me.incarnation:
             return
-        if wire.address_of(news.address, news.port) != self._me.address:
-            claimant = _show(wire.address_of(news.address, news.port))
+        if wire.address_of(update.address, update.port) != self._me.address:
+            claimant = _format_address(wire.address_of(update.address, update.port))
             self._warn(f"name conflict: {claimant} claims our name {self.name}")
             return
-        same = news.meta == self._me.meta and news.versions == self._me.versions
-        if news.incarnation > self._me.incarnation or not same:
-            self._refute(news.incarnation)
+        same = update.meta == self._me.meta and update.versions == self._me.versions
+        if update.incarnation > self._me.incarnation or not same:
+            self._refute(update.incarnation)
 
-    def _may_move(self, node: Node) -> bool:
+    def _can_reclaim_name(self, node: Node) -> bool:
         """Return whether another address may take the node's name (rule 6)."""
         reclaim_ns = self.config.dead_node_reclaim_ns
         if node.state is DEAD:
             return 0 < reclaim_ns < self._now - node.changed_ns
         return node.state is LEFT
 
-    def _within_reach(self, news: News, node: Node) -> News:
+    def _cap_incarnation(self, update: Update, node: Node) -> Update:
         """Return the update with its incarnation capped at `INCARNATION_STEP_MAX` above the known one."""
         highest = max(node.incarnation, 0) + INCARNATION_STEP_MAX
-        if news.incarnation <= highest:
-            return news
-        self._warn(f"{news.node} at incarnation {news.incarnation}: {node.incarnation} is known")
-        return replace(news, incarnation=highest)
+        if update.incarnation <= highest:
+            return update
+        self._warn(f"{update.node} at incarnation {update.incarnation}: {node.incarnation} is known")
+        return replace(update, incarnation=highest)
 
-    def _suspect(self, news: Suspect) -> None:
-        node = self._table.get(news.node)
+    def _handle_suspect(self, update: Suspect) -> None:
+        node = self._table.get(update.node)
         if node is self._me:
-            self._accused(news)
+            self._handle_accusation(update)
             return
-        if node is None or news.incarnation < node.incarnation:
+        if node is None or update.incarnation < node.incarnation:
             return
-        news = self._within_reach(news, node)
-        node = self._table.to_change(node)
-        node.incarnation = news.incarnation
-        trial = self._trials.get(node.name)
-        if trial is not None:
-            if trial.suspicion.confirm(news.accuser):
-                self._broadcast(news)
-                trial.timer.cancel()
-                trial.timer = self._timers.at(trial.suspicion.deadline_ns, partial(self._convict, node))
+        update = self._cap_incarnation(update, node)
+        node = self._table.get_mutable(node)
+        node.incarnation = update.incarnation
+        pending = self._suspicion_timers.get(node.name)
+        if pending is not None:
+            if pending.suspicion.confirm(update.accuser):
+                self._broadcast(update)
+                pending.timer.cancel()
+                pending.timer = self._timers.call_at(
+                    pending.suspicion.deadline_ns, partial(self._on_suspicion_timeout, node)
+                )
             return
-        if node.gone:
+        if node.is_gone:
             return
-        self._broadcast(news)
-        self._table.change(node, SUSPECT, self._now)
+        self._broadcast(update)
+        self._table.set_state(node, SUSPECT, self._now)
         n = len(self._table)
         min_ns = formulas.suspicion_timeout_min_ns(
             self.config.suspicion_multiplier, n, self.config.probe_interval_ns
         )
         suspicion = Suspicion(
-            accuser=news.accuser,
+            accuser=update.accuser,
             expected=formulas.expected_confirmations(self.config.suspicion_multiplier, n),
             min_ns=min_ns,
             max_ns=self.config.suspicion_max_timeout_multiplier * min_ns,
             now_ns=self._now,
         )
-        timer = self._timers.at(suspicion.deadline_ns, partial(self._convict, node))
-        self._trials[node.name] = _Trial(suspicion, timer)
+        timer = self._timers.call_at(suspicion.deadline_ns, partial(self._on_suspicion_timeout, node))
+        self._suspicion_timers[node.name] = _SuspicionTimer(suspicion, timer)
         self._on_suspect(node)
 
-    def _convict(self, node: Node) -> None:
+    def _on_suspicion_timeout(self, node: Node) -> None:
         """Declare a suspect dead after its suspicion has timed out."""
-        self._dead(Dead(node.incarnation, node.name, self.name))
+        self._handle_dead(Dead(node.incarnation, node.name, self.name))
 
-    def _acquit(self, node: Node) -> None:
+    def _cancel_suspicion(self, node: Node) -> None:
         """Cancel the node's suspicion, if it has one."""
-        trial = self._trials.pop(node.name, None)
-        if trial is not None:
-            trial.timer.cancel()
+        pending = self._suspicion_timers.pop(node.name, None)
+        if pending is not None:
+            pending.timer.cancel()
 
-    def _dead(self, news: Dead) -> None:
-        node = self._table.get(news.node)
+    def _handle_dead(self, update: Dead) -> None:
+        node = self._table.get(update.node)
         if node is self._me and not self._leaving:
-            self._accused(news)
+            self._handle_accusation(update)
             return
-        if node is None or news.incarnation < node.incarnation:
+        if node is None or update.incarnation < node.incarnation:
             return
-        news = self._within_reach(news, node)
-        node = self._table.to_change(node)
-        self._acquit(node)
-        node.incarnation = news.incarnation
-        if node.gone:
+        update = self._cap_incarnation(update, node)
+        node = self._table.get_mutable(node)
+        self._cancel_suspicion(node)
+        node.incarnation = update.incarnation
+        if node.is_gone:
             return
-        self._broadcast(news)
-        left = news.accuser == news.node
-        self._table.change(node, LEFT if left else DEAD, self._now)
+        self._broadcast(update)
+        left = update.accuser == update.node
+        self._table.set_state(node, LEFT if left else DEAD, self._now)
         self._on_gone(node)
 
-    def _accused(self, news: Suspect | Dead) -> None:
+    def _handle_accusation(self, update: Suspect | Dead) -> None:
         """Refute a suspect or dead update about this node, unless it is leaving.
 
         An accusation at an older incarnation is already refuted, unless it is more than
         `INCARNATION_STEP_MAX` behind, in which case the accuser has capped the earlier refutation.
         """
-        ahead = self._me.incarnation - news.incarnation
+        ahead = self._me.incarnation - update.incarnation
         if not self._leaving and not 0 < ahead <= INCARNATION_STEP_MAX:
-            self._refute(news.incarnation)
+            self._refute(update.incarnation)
 
     def _refute(self, accused_incarnation: int) -> None:
         """Broadcast an alive update above the accused incarnation, and raise the awareness score."""
         self._raise_incarnation(accused_incarnation)
         self._change_health(1)
-        self._advertise()
+        self._broadcast_alive()
 
     # --- this node's own state
 
-    def _advertise(self) -> None:
+    def _broadcast_alive(self) -> None:
         """Broadcast an alive update with this node's current incarnation."""
-        self._broadcast(self._own_alive())
+        self._broadcast(self._make_own_alive())
 
-    def _own_alive(self) -> Alive:
+    def _make_own_alive(self) -> Alive:
         me = self._me
         return Alive(me.incarnation, me.name, me.address_bytes, me.port, me.meta, me.versions)
 
@@ -293,14 +296,14 @@ class Swim:
     def _change_meta(self, meta: bytes) -> None:
         self._me.meta = meta
         self._raise_incarnation()
-        self._advertise()
+        self._broadcast_alive()
 
     def _change_health(self, delta: int) -> None:
         self._health = min(max(0, self._health + delta), self.config.awareness_max_multiplier - 1)
 
-    def _broadcast(self, news: Alive | Suspect | Dead) -> None:
-        on_done = self._on_departure_sent if news.node == self.name and self._leaving else None
-        self._broadcasts.add(wire.encode(news), news.node, on_done)
+    def _broadcast(self, update: Alive | Suspect | Dead) -> None:
+        on_done = self._on_departure_sent if update.node == self.name and self._leaving else None
+        self._broadcasts.add(wire.encode(update), update.node, on_done)
 
     def _warn(self, text: str) -> None:
         self._effects.append(Warned(text))
@@ -312,11 +315,11 @@ class Swim:
         get = self._table.get
         for state in nodes:
             node = get(state.name)
-            if node is not None and state.state is not SUSPECT and node.agrees(state):
+            if node is not None and state.state is not SUSPECT and node.has_state(state):
                 continue  # Fast path: in a large pool nearly all states are unchanged.
             match state.state:
                 case State.ALIVE:
-                    self._alive(
+                    self._handle_alive(
                         Alive(
                             state.incarnation,
                             state.name,
@@ -327,17 +330,17 @@ class Swim:
                         )
                     )
                 case State.LEFT:
-                    self._dead(Dead(state.incarnation, state.name, state.name))
+                    self._handle_dead(Dead(state.incarnation, state.name, state.name))
                 case State.DEAD:
                     self._merge_dead(state)
                 case State.SUSPECT:
-                    self._suspect(Suspect(state.incarnation, state.name, self.name))
+                    self._handle_suspect(Suspect(state.incarnation, state.name, self.name))
 
     def _merge_dead(self, state: NodeState) -> None:
         """Suspect a member that a push/pull reports as dead (rule 5)."""
-        self._suspect(Suspect(state.incarnation, state.name, self.name))
+        self._handle_suspect(Suspect(state.incarnation, state.name, self.name))
 
-    def _incompatibility(self, nodes: Iterable[NodeState]) -> str:
+    def _find_version_conflict(self, nodes: Iterable[NodeState]) -> str:
         """Return why the protocol versions of `nodes` and the known members conflict, or "" if they do not.
 
         For both protocols, each live member's current version must be supported by all live members.
@@ -356,5 +359,5 @@ class Swim:
         return ""
 
 
-def _show(address: Address) -> str:
+def _format_address(address: Address) -> str:
     return f"{address[0]}:{address[1]}"

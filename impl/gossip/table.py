@@ -9,7 +9,7 @@ Rules
    left for longer than `tombstone_timeout_ns`.
 3. Picking k random members takes O(k) time, as long as most members qualify.
 4. A node from `get`, `nodes`, `pick` or `next_to_probe` may be shared with other agents of this process. Call
-   `to_change` before modifying it.
+   `get_mutable` before modifying it.
 
 Source: memberlist state.go `probe`, `resetNodes`; util.go `kRandomNodes`, `moveDeadNodes`.
 """
@@ -21,7 +21,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
 from .effects import Address
-from .layered import Layered
+from .layered import CopyOnWriteDict
 from .wire import DEAD, LEFT, NodeState, State, Versions, address_of
 
 
@@ -38,17 +38,17 @@ class Node:
     incarnation: int
     state: State
     changed_ns: int
-    _told: NodeState | None = None
+    _wire_state: NodeState | None = None
 
     @property
-    def gone(self) -> bool:
+    def is_gone(self) -> bool:
         return self.state in (DEAD, LEFT)
 
     def move_to(self, address_bytes: bytes, port: int) -> None:
         self.address_bytes, self.port = address_bytes, port
         self.address = address_of(address_bytes, port)
 
-    def agrees(self, state: NodeState) -> bool:
+    def has_state(self, state: NodeState) -> bool:
         """Return whether a push/pull's `state` equals this node's."""
         return (
             self.incarnation == state.incarnation
@@ -61,9 +61,9 @@ class Node:
 
     def to_wire(self) -> NodeState:
         """Return this node's state for a push/pull. The result is cached until the state changes."""
-        told = self._told
-        if told is None or not self.agrees(told):
-            told = self._told = NodeState(
+        cached = self._wire_state
+        if cached is None or not self.has_state(cached):
+            cached = self._wire_state = NodeState(
                 self.name,
                 self.address_bytes,
                 self.port,
@@ -72,7 +72,7 @@ class Node:
                 self.state,
                 self.versions,
             )
-        return told
+        return cached
 
 
 class Table:
@@ -82,7 +82,7 @@ class Table:
         self._random = random
         self._gossip_to_the_dead_ns = gossip_to_the_dead_ns
         self._tombstone_timeout_ns = tombstone_timeout_ns
-        self._by_name: Layered[Node] = Layered({})
+        self._by_name: CopyOnWriteDict[Node] = CopyOnWriteDict({})
         self._order: list[Node] = []
         self._next_probe = 0
         self._live = 0
@@ -101,18 +101,18 @@ class Table:
     def nodes(self) -> tuple[Node, ...]:
         return tuple(self._order)
 
-    def acquaint(self, shared: Mapping[str, Node]) -> None:
+    def add_shared(self, shared: Mapping[str, Node]) -> None:
         """Add the `shared` nodes, which must all be live. Nodes already in the table take precedence."""
         own = self._by_name
-        self._by_name = Layered(shared)
+        self._by_name = CopyOnWriteDict(shared)
         for node in own.values():
             self._by_name[node.name] = node
         self._order = self._by_name.values()
         self._live = len(self._order)
 
-    def to_change(self, node: Node) -> Node:
+    def get_mutable(self, node: Node) -> Node:
         """Return a version of `node` that may be modified. Copying a shared node takes O(n), once."""
-        own = self._by_name.own(node.name)
+        own = self._by_name.get_mutable(node.name)
         if own is not node:
             self._order[self._order.index(node)] = own
         return own
@@ -122,14 +122,14 @@ class Table:
         place = self._random.randrange(len(self._order) or 1)
         self._order.append(node)
         self._order[place], self._order[-1] = self._order[-1], self._order[place]
-        self._live += not node.gone
+        self._live += not node.is_gone
 
-    def change(self, node: Node, state: State, now_ns: int) -> None:
+    def set_state(self, node: Node, state: State, now_ns: int) -> None:
         """Set a node's state. All state changes must use this method, which maintains the count of live
         nodes."""
-        was_gone = node.gone
+        was_gone = node.is_gone
         node.state, node.changed_ns = state, now_ns
-        self._live += was_gone - node.gone
+        self._live += was_gone - node.is_gone
 
     def next_to_probe(self, wanted: Callable[[Node], bool], now_ns: int) -> Node | None:
         """Return the next node in probe order that satisfies `wanted`, or None if a whole round has none."""
@@ -161,14 +161,14 @@ class Table:
         return picked
 
     def _start_round(self, now_ns: int) -> None:
-        forgotten = [node for node in self._order if self._forgettable(node, now_ns)]
+        forgotten = [node for node in self._order if self._is_expired(node, now_ns)]
         if forgotten:
             for node in forgotten:
                 del self._by_name[node.name]
             self._order = self._by_name.values()
         self._next_probe = 0
 
-    def _forgettable(self, node: Node, now_ns: int) -> bool:
+    def _is_expired(self, node: Node, now_ns: int) -> bool:
         if node.state is DEAD:
             return now_ns - node.changed_ns > self._gossip_to_the_dead_ns
         return node.state is LEFT and now_ns - node.changed_ns > self._tombstone_timeout_ns

@@ -30,7 +30,7 @@ class Timers:
         self._heap: list[tuple[int, int, Timer]] = []
         self._serial = 0
 
-    def at(self, due_ns: int, callback: Callable[[], None]) -> Timer:
+    def call_at(self, due_ns: int, callback: Callable[[], None]) -> Timer:
         timer = Timer(due_ns, callback)
         self._serial += 1
         heapq.heappush(self._heap, (due_ns, self._serial, timer))

@@ -38,9 +38,9 @@ COMPRESSED_BYTES_MAX = 2 * 1024 * 1024
 """The size limit of compressed data, enough for tens of thousands of members. Decompression blocks the event
 loop, and would take half a minute at `STREAM_BYTES_MAX`."""
 PUSH_PULL_NODES_MAX = 1024 * 1024
-NODES_REMEMBERED = 16_384
+NODE_CACHE_SIZE = 16_384
 """The capacity of the caches of encoded and decoded node states. Successive push/pulls differ little."""
-NODE_STATE_BYTES_REMEMBERED = 2048
+CACHED_NODE_BYTES_MAX = 2048
 """The size limit of a cached node state, which exceeds any that memberlist writes."""
 META_BYTES_MAX = 512
 COMPOUND_PARTS_MAX = 255
@@ -190,7 +190,7 @@ def encode(message: PacketMessage | StreamMessage) -> bytes:
     """Encode one message without wrappers. A `User` message gets its packet form, not its stream form."""
     match message:
         case Ping():
-            fields = {"SeqNo": message.sequence, "Node": message.node} | _source(message)
+            fields = {"SeqNo": message.sequence, "Node": message.node} | _source_fields(message)
             return _PING + pack(fields)
         case IndirectPing():
             fields = {
@@ -200,7 +200,7 @@ def encode(message: PacketMessage | StreamMessage) -> bytes:
                 "Node": message.node,
                 "Nack": message.nack,
             }
-            return _INDIRECT_PING + pack(fields | _source(message))
+            return _INDIRECT_PING + pack(fields | _source_fields(message))
         case Ack():
             return _ACK + pack({"SeqNo": message.sequence, "Payload": message.payload or None})
         case Nack():
@@ -249,7 +249,7 @@ def packet(parts: Sequence[bytes], checksum: bool) -> bytes:
     return body
 
 
-def _source(message: Ping | IndirectPing) -> dict[str, Any]:
+def _source_fields(message: Ping | IndirectPing) -> dict[str, Any]:
     fields: dict[str, Any] = {}
     if message.source_address:
         fields["SourceAddr"] = message.source_address
@@ -270,7 +270,7 @@ def _encode_push_pull(message: PushPull) -> bytes:
     return b"".join(pieces)
 
 
-@lru_cache(NODES_REMEMBERED)
+@lru_cache(NODE_CACHE_SIZE)
 def encode_node_state(node: NodeState) -> bytes:
     """Encode one member's state for a push/pull."""
     return pack(
@@ -414,7 +414,7 @@ def _decode_alive(value: object) -> Alive:
 def decode_node_state(data: bytes) -> NodeState:
     """Decode one member's state from a push/pull. Raises `Malformed`."""
     # Unknown fields can make a state as large as a whole stream, so large states are not cached.
-    return (_remembered if len(data) <= NODE_STATE_BYTES_REMEMBERED else _decode_node_state)(data)
+    return (_decode_node_state_cached if len(data) <= CACHED_NODE_BYTES_MAX else _decode_node_state)(data)
 
 
 def _decode_node_state(data: bytes) -> NodeState:
@@ -430,7 +430,7 @@ def _decode_node_state(data: bytes) -> NodeState:
     )
 
 
-_remembered = lru_cache(NODES_REMEMBERED)(_decode_node_state)
+_decode_node_state_cached = lru_cache(NODE_CACHE_SIZE)(_decode_node_state)
 
 
 def decode_error(value: object) -> ErrorReply:
@@ -453,7 +453,7 @@ class Fields:
 
     def __init__(self, message: str, value: object) -> None:
         if not isinstance(value, dict):
-            raise Malformed(f"{message}: {_kind(value)} instead of a map")
+            raise Malformed(f"{message}: {_type_name(value)} instead of a map")
         self._message = message
         self._values = value
 
@@ -467,16 +467,16 @@ class Fields:
         if value is None:
             return 0
         if not isinstance(value, int) or isinstance(value, bool):
-            raise self.wrong(field, f"is {_kind(value)}, not an integer")
+            raise self.make_error(field, f"is {_type_name(value)}, not an integer")
         if not 0 <= value <= largest:
-            raise self.wrong(field, f"is {value}, not within 0 to {largest}")
+            raise self.make_error(field, f"is {value}, not within 0 to {largest}")
         return value
 
     def boolean(self, field: str) -> bool:
         """Return a boolean field, or False if it is missing."""
         value = self.raw(field)
         if value is not None and not isinstance(value, bool):
-            raise self.wrong(field, f"is {_kind(value)}, not a boolean")
+            raise self.make_error(field, f"is {_type_name(value)}, not a boolean")
         return bool(value)
 
     def octets(self, field: str, size_max: int) -> bytes:
@@ -485,9 +485,9 @@ class Fields:
         if value is None:
             return b""
         if not isinstance(value, bytes):
-            raise self.wrong(field, f"is {_kind(value)}, not a string")
+            raise self.make_error(field, f"is {_type_name(value)}, not a string")
         if len(value) > size_max:
-            raise self.wrong(field, f"is {len(value)} bytes long, over {size_max}")
+            raise self.make_error(field, f"is {len(value)} bytes long, over {size_max}")
         return value
 
     def text(self, field: str) -> str:
@@ -495,12 +495,12 @@ class Fields:
         try:
             return self.octets(field, PACKET_BYTES_MAX).decode()
         except UnicodeDecodeError:
-            raise self.wrong(field, "is not UTF-8") from None
+            raise self.make_error(field, "is not UTF-8") from None
 
     def name(self, field: str) -> str:
         name = self.text(field)
         if not name:
-            raise self.wrong(field, "is empty")
+            raise self.make_error(field, "is empty")
         return name
 
     def address(self, field: str, optional: bool = False) -> bytes:
@@ -510,7 +510,7 @@ class Fields:
             return value
         if len(value) in (4, 16):
             return value
-        raise self.wrong(field, f"is not an IP address: {value.hex()}")
+        raise self.make_error(field, f"is not an IP address: {value.hex()}")
 
     def versions(self) -> Versions:
         """Return the six protocol versions, or zeros if they are missing.
@@ -522,15 +522,15 @@ class Fields:
             return (0, 0, 0, 0, 0, 0)
         numbers = list(value) if isinstance(value, bytes | list) else []
         if len(numbers) != 6 or not all(isinstance(n, int) and 0 <= n <= 0xFF for n in numbers):
-            raise self.wrong("Vsn", "is not six small integers")
+            raise self.make_error("Vsn", "is not six small integers")
         first, second, third, fourth, fifth, sixth = numbers
         return (first, second, third, fourth, fifth, sixth)
 
-    def wrong(self, field: str, what: str) -> Malformed:
+    def make_error(self, field: str, what: str) -> Malformed:
         return Malformed(f"{self._message}: {field} {what}")
 
 
-def _kind(value: object) -> str:
+def _type_name(value: object) -> str:
     return type(value).__name__
 
 
@@ -551,6 +551,6 @@ def address_of(raw: bytes, port: int) -> Address:
     return ".".join(map(str, raw[-4:])), port
 
 
-def joined_size(parts: Iterable[bytes]) -> int:
+def compound_size(parts: Iterable[bytes]) -> int:
     """Return how many bytes the parts take in a compound message."""
     return sum(COMPOUND_OVERHEAD + len(part) for part in parts)

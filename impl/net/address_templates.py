@@ -121,26 +121,26 @@ def _evaluate(pipeline: str, found: list[Interface]) -> str:
             steps.append([])
         else:
             steps[-1].append(json.loads(token) if token.startswith('"') else token.strip("`"))
-    if len(steps) == 1 and (addresses := _shortcut(steps[0], found)) is not None:
+    if len(steps) == 1 and (addresses := _evaluate_shortcut(steps[0], found)) is not None:
         return " ".join(str(one.address.ip) for one in addresses)
-    found = _source(steps[0], found)
+    found = _evaluate_source(steps[0], found)
     for step in steps[1:-1]:
         found = _filter(step, found)
     match steps[-1]:
         case ["attr", name]:
-            return "".join(map(_choose(_ATTRIBUTES, name), found[:1]))
+            return "".join(map(_look_up(_ATTRIBUTES, name), found[:1]))
         case ["join", name, separator]:
-            return separator.join(map(_choose(_ATTRIBUTES, name), found))
+            return separator.join(map(_look_up(_ATTRIBUTES, name), found))
     raise ValueError('it must end in attr "address" or join "address" " "')
 
 
-def _shortcut(step: list[str], found: list[Interface]) -> list[Interface] | None:
+def _evaluate_shortcut(step: list[str], found: list[Interface]) -> list[Interface] | None:
     match step:
         case ["GetPrivateIP"]:
             unroutable = [one for one in found if one.is_default and one.address.ip.is_private]
-            return (_source(["GetPrivateInterfaces"], found) or unroutable)[:1]
+            return (_evaluate_source(["GetPrivateInterfaces"], found) or unroutable)[:1]
         case ["GetPublicIP"]:
-            return _source(["GetPublicInterfaces"], found)[:1]
+            return _evaluate_source(["GetPublicInterfaces"], found)[:1]
         case ["GetPrivateIPs"]:
             private = _filter(["include", "rfc", "6890"], _sort("type,size", found))
             return _filter(["include", "flags", "forwardable"], private)
@@ -154,7 +154,7 @@ def _shortcut(step: list[str], found: list[Interface]) -> list[Interface] | None
     return None
 
 
-def _source(step: list[str], found: list[Interface]) -> list[Interface]:
+def _evaluate_source(step: list[str], found: list[Interface]) -> list[Interface]:
     match step:
         case ["GetAllInterfaces" | "."]:
             return found
@@ -176,14 +176,14 @@ def _filter(step: list[str], found: list[Interface]) -> list[Interface]:
         case ["sort", keys]:
             return _sort(keys, found)
         case ["unique", name]:
-            values = list(map(_choose(_ATTRIBUTES, name), found))
+            values = list(map(_look_up(_ATTRIBUTES, name), found))
             return [one for at, one in enumerate(found) if at == 0 or values[at] != values[at - 1]]
         case ["limit", count] if count.isdecimal():
             return found[: int(count)]
         case ["offset", count] if re.fullmatch(r"-?\d+", count):
             return found[int(count) :]
         case ["math", "address" | "network" as base, amount] if re.fullmatch(r"[+-]\d+", amount):
-            return [_add(one, int(amount), within_network=base == "network") for one in found]
+            return [_offset_address(one, int(amount), within_network=base == "network") for one in found]
     raise ValueError(f"{' '.join(step)!r} is none of include, exclude, sort, unique, limit, offset, math")
 
 
@@ -198,12 +198,12 @@ def _is_selected(one: Interface, selector: str, wanted: str) -> bool:
         case "network":
             return _is_within(one, wanted.replace("|", " "))
         case "rfc" | "rfcs":
-            return _is_within(one, " ".join(_choose(_RFCS, number) for number in wanted.split("|")))
+            return _is_within(one, " ".join(_look_up(_RFCS, number) for number in wanted.split("|")))
         case "size":
             return one.address.network.prefixlen == int(wanted)
         case "type":
             versions = [
-                _choose({"ip": 0, "ipv4": 4, "ipv6": 6, "unix": -1}, name) for name in wanted.split("|")
+                _look_up({"ip": 0, "ipv4": 4, "ipv6": 6, "unix": -1}, name) for name in wanted.split("|")
             ]
             return 0 in versions or one.address.version in versions
     raise ValueError(f"{selector!r} is none of address, flags, name, network, rfc, size, type")
@@ -213,7 +213,7 @@ def _has_flags(one: Interface, wanted: str) -> bool:
     """Return whether `one` has all the interface flags in `wanted`, or any of the address flags in it."""
     names = wanted.lower().split("|")
     for name in names:
-        _choose(dict.fromkeys([*_INTERFACE_FLAGS, *_ADDRESS_FLAGS]), name)
+        _look_up(dict.fromkeys([*_INTERFACE_FLAGS, *_ADDRESS_FLAGS]), name)
     flags = [_INTERFACE_FLAGS[name] for name in names if name in _INTERFACE_FLAGS]
     if flags and all(one.flags & flag == flag for flag in flags):
         return True
@@ -228,7 +228,7 @@ def _sort(keys: str, found: list[Interface]) -> list[Interface]:
     def compare(first: Interface, second: Interface) -> int:
         for key in map(str.strip, keys.split(",")):
             name = key.lstrip("+-").lower()
-            value = _choose(_SORT_KEYS, name)
+            value = _look_up(_SORT_KEYS, name)
             if name in ("address", "size") and first.address.version != second.address.version:
                 continue
             if value(first) != value(second):
@@ -238,7 +238,7 @@ def _sort(keys: str, found: list[Interface]) -> list[Interface]:
     return sorted(found, key=functools.cmp_to_key(compare))
 
 
-def _add(one: Interface, amount: int, *, within_network: bool) -> Interface:
+def _offset_address(one: Interface, amount: int, *, within_network: bool) -> Interface:
     network = one.address.network
     if within_network:
         ip = network[amount % network.num_addresses]
@@ -247,7 +247,7 @@ def _add(one: Interface, amount: int, *, within_network: bool) -> Interface:
     return one._replace(address=ipaddress.ip_interface(f"{ip}/{network.prefixlen}"))
 
 
-def _choose(known: dict[str, _Value], name: str) -> _Value:
+def _look_up(known: dict[str, _Value], name: str) -> _Value:
     if name.lower() not in known:
         raise ValueError(f"{name!r} is none of {', '.join(known)}")
     return known[name.lower()]

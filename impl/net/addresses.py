@@ -21,10 +21,10 @@ def own(text: str) -> tuple[str, ...]:
     """Expand a list of listen addresses, and return them normalized and without duplicates. Raises
     ValueError."""
     found = address_templates.expand(text).split()
-    return tuple(dict.fromkeys(one if one.startswith(UNIX) else normal(one) for one in found))
+    return tuple(dict.fromkeys(one if one.startswith(UNIX) else normalize_ip(one) for one in found))
 
 
-def normal(text: str) -> str:
+def normalize_ip(text: str) -> str:
     """Return an IP address in canonical form, without brackets. Raises ValueError."""
     try:
         return str(ipaddress.ip_address(text.removeprefix("[").removesuffix("]")))

@@ -11,14 +11,14 @@ from collections import Counter
 class Guests:
     """A counter of the open connections to one port, by client address."""
 
-    def __init__(self, most: int) -> None:
-        """Allow up to `most` connections per client; 0 means no limit."""
-        self._most = most
+    def __init__(self, limit: int) -> None:
+        """Allow up to `limit` connections per client; 0 means no limit."""
+        self._limit = limit
         self._connections: Counter[str] = Counter()
 
     def admit(self, address: str) -> bool:
         """Count a new connection, or return False if it exceeds the limit. Call `leave` when it ends."""
-        if self._most and self._connections[address] >= self._most:
+        if self._limit and self._connections[address] >= self._limit:
             return False
         self._connections[address] += 1
         return True

@@ -39,14 +39,14 @@ def read() -> list[Interface]:
     Link-local IPv6 addresses are left out, because they cannot be bound without a zone.
     """
     names = dict(socket.if_nameindex())
-    flags = dict(struct.unpack_from("4xiI", link) for link in _dump(_RTM_GETLINK))
+    flags = dict(struct.unpack_from("4xiI", link) for link in _netlink_dump(_RTM_GETLINK))
     default = _default_interface()
     found = []
-    for message in _dump(_RTM_GETADDR):
+    for message in _netlink_dump(_RTM_GETADDR):
         family, prefix, index = struct.unpack_from("BBxxI", message)
         if family not in (socket.AF_INET, socket.AF_INET6) or index not in names:
             continue
-        attributes = dict(_attributes(message[8:]))
+        attributes = dict(_parse_attributes(message[8:]))
         # On a point-to-point link, IFA_ADDRESS is the peer's address.
         ip = ipaddress.ip_address(attributes.get(_IFA_LOCAL) or attributes[_IFA_ADDRESS])
         if not (ip.version == 6 and ip.is_link_local):
@@ -65,7 +65,7 @@ def _default_interface() -> str | None:
     return None
 
 
-def _dump(request: int) -> Iterator[bytes]:
+def _netlink_dump(request: int) -> Iterator[bytes]:
     """Yield the payload of each message of the kernel's response."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as netlink:
         netlink.send(_HEADER.pack(_HEADER.size + 16, request, _DUMP_REQUEST, 1, 0) + bytes(16))
@@ -80,7 +80,7 @@ def _dump(request: int) -> Iterator[bytes]:
                 data = data[(length + 3) & ~3 :]
 
 
-def _attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
+def _parse_attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
     while data:
         length, kind = struct.unpack_from("HH", data)
         yield kind, data[4:length]

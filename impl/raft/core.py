@@ -96,12 +96,12 @@ class Raft(Elections, Heartbeats, Reconfiguration):
         elif not self._is_voter:
             return
         elif now_ns >= self._election_deadline_ns:
-            if self._has_listened or not self._stood_still_for_ns(self._election_deadline_ns):
-                self._ask_for_pre_votes()
+            if self._is_timeout_extended or not self._measure_pause_ns(self._election_deadline_ns):
+                self._become_pre_candidate()
             else:
-                self._has_listened = True
+                self._is_timeout_extended = True
                 self._election_deadline_ns = now_ns + self._config.heartbeat_interval_ns
-        elif self.role is PRE_CANDIDATE and now_ns >= self._ask_again_ns:
+        elif self.role is PRE_CANDIDATE and now_ns >= self._pre_vote_retry_ns:
             self._send_pre_vote_requests()
 
     def receive(self, message: Message, now_ns: int) -> None:
@@ -112,10 +112,10 @@ class Raft(Elections, Heartbeats, Reconfiguration):
         """
         if message.target != self.id:
             raise MisdirectedMessage(f"{type(message).__name__} for {message.target} came to {self.id}")
-        if message.term // ERA != self.term // ERA and not self._may_change_eras_with(message):
+        if message.term // ERA != self.term // ERA and not self._can_cross_eras(message):
             raise OtherEra(f"{message.source} has term {message.term}, and {self.id} {self.term}")
         self._now_ns = now_ns
-        if message.term > self.term and not self._meet_higher_term(message):
+        if message.term > self.term and not self._handle_higher_term(message):
             return
         self._handlers[type(message)](message)
 
@@ -136,19 +136,21 @@ class Raft(Elections, Heartbeats, Reconfiguration):
         """
         self._now_ns = now_ns
         self._synced_batch = max(self._synced_batch, batch)
-        self._log.synced(batch)
+        self._log.mark_synced(batch)
         if self.role is LEADER:
             committed = self.commit_index
             self._maybe_commit()
             if self.commit_index > committed:
-                self._maybe_hand_over()
-        elif self.role is CANDIDATE and self._hard_state_is_synced():
+                self._maybe_send_timeout_now()
+        elif self.role is CANDIDATE and self._is_hard_state_synced():
             self._count_vote(self.id, granted=True)
 
     def applied(self, index: int) -> None:
         """Record that the state machine has applied every entry up to `index`."""
-        if index > self._handed_index:
-            raise self._violation(f"entry {index} was applied, but given only up to {self._handed_index}")
+        if index > self._applying_index:
+            raise self._make_violation(
+                f"entry {index} was applied, but given only up to {self._applying_index}"
+            )
         self.applied_index = max(self.applied_index, index)
 
     # ---- Output
@@ -158,14 +160,14 @@ class Raft(Elections, Heartbeats, Reconfiguration):
         if self.role is LEADER:
             self._replicate()
             if self._reads.waiting and not self._reads.in_flight and self.own_term_is_committed:
-                self._start_round()
+                self._start_heartbeat_round()
         log = self._log
         has_hard_state = self._hard_state_batch > self._batch
         has_log = log.persisted_index < log.last_index or self._snapshot_received is not None
         if not (
             self._send_now
             or has_log
-            or self._handed_index < self.commit_index
+            or self._applying_index < self.commit_index
             or self._send_after_sync
             or has_hard_state
             or self._reads_confirmed
@@ -183,11 +185,11 @@ class Raft(Elections, Heartbeats, Reconfiguration):
         if has_hard_state:
             effects.hard_state = HardState(self.term, self.vote)
         if has_log:
-            effects.entries = log.hand_over(effects.batch)
+            effects.entries = log.take_unpersisted(effects.batch)
             self._snapshot_received = None
-        if self._handed_index < self.commit_index:
-            effects.apply = log.slice(self._handed_index + 1, self.commit_index)
-            self._handed_index = self.commit_index
+        if self._applying_index < self.commit_index:
+            effects.apply = log.slice(self._applying_index + 1, self.commit_index)
+            self._applying_index = self.commit_index
         if self._reads_confirmed:
             effects.reads = tuple(self._reads_confirmed)
             self._reads_confirmed.clear()
@@ -201,9 +203,9 @@ class Raft(Elections, Heartbeats, Reconfiguration):
     def deadline_ns(self) -> int:
         """When `tick` is next needed; NEVER_NS if only a message can change the state."""
         if self.role is LEADER:
-            return min(self._heartbeat_ns, self._tell_commit_ns, self._transfer_deadline_ns)
+            return min(self._heartbeat_ns, self._commit_broadcast_ns, self._transfer_deadline_ns)
         if not self._is_voter:
             return NEVER_NS
         if self.role is PRE_CANDIDATE:
-            return min(self._election_deadline_ns, self._ask_again_ns)
+            return min(self._election_deadline_ns, self._pre_vote_retry_ns)
         return self._election_deadline_ns

@@ -30,7 +30,7 @@ class Elections(Replication):
 
     # ---- The candidate
 
-    def _ask_for_pre_votes(self) -> None:
+    def _become_pre_candidate(self) -> None:
         """Become a pre-candidate: ask whether an election could be won, without starting a new term."""
         self.role = PRE_CANDIDATE
         self.leader = None
@@ -44,7 +44,7 @@ class Elections(Replication):
 
         The request is repeated, because a voter that heard the leader more recently ignores it at first.
         """
-        self._ask_again_ns = self._now_ns + self._config.heartbeat_interval_ns
+        self._pre_vote_retry_ns = self._now_ns + self._config.heartbeat_interval_ns
         log = self._log
         for voter in self.configuration.voters:
             if voter != self.id and not self._votes.get(voter, False):
@@ -67,13 +67,13 @@ class Elections(Replication):
         self.term += 1
         self.vote = self.id
         self.leader = None
-        self._hard_state_changed()
+        self._mark_hard_state_changed()
         self._votes = {}
         self._restart_election_timer(self._config.election_timeout_ns)
         log = self._log
         for voter in self.configuration.voters:
             if voter != self.id:
-                self._when_synced(
+                self._send_when_synced(
                     RequestVote(self.id, voter, self.term, log.last_index, log.last_term, transfer)
                 )
         # The candidate's own vote counts once it is on disk: see `Raft.synced`.
@@ -96,9 +96,9 @@ class Elections(Replication):
         """Take over as leader. The empty entry commits the entries of earlier terms (section 8)."""
         self.role = LEADER
         self.leader = self.id
-        self._follow_members()
+        self._rebuild_progress()
         for progress in self._progress.values():
-            progress.replicate()
+            progress.become_replicate()
         self._own_term_index = self._append(EntryKind.NOOP, b"")
         self._heartbeat_ns = self._now_ns + self._config.heartbeat_interval_ns
         self._replicate()
@@ -108,28 +108,28 @@ class Elections(Replication):
     def _on_request_pre_vote(self, message: RequestPreVote) -> None:
         if message.term <= self.term:
             self._send_now.append(PreVoteReply(self.id, message.source, self.term, granted=False))
-        elif not self._heard_leader_lately():
-            granted = self._log_is_up_to_date(message)
+        elif not self._has_recent_leader_contact():
+            granted = self._is_log_up_to_date(message)
             term = message.term if granted else self.term
             self._send_now.append(PreVoteReply(self.id, message.source, term, granted))
 
     def _on_request_vote(self, message: RequestVote) -> None:
-        if message.term == self.term and not message.transfer and self._heard_leader_lately():
+        if message.term == self.term and not message.transfer and self._has_recent_leader_contact():
             return
-        if self._grants_vote(message):
+        if self._should_grant_vote(message):
             if self.vote is None:
                 self.vote = message.source
-                self._hard_state_changed()
+                self._mark_hard_state_changed()
             self._restart_election_timer(self._config.heartbeat_timeout_ns)
-            self._when_synced(VoteReply(self.id, message.source, self.term, granted=True))
+            self._send_when_synced(VoteReply(self.id, message.source, self.term, granted=True))
         else:
             self._send_now.append(VoteReply(self.id, message.source, self.term, granted=False))
 
-    def _grants_vote(self, message: RequestVote) -> bool:
+    def _should_grant_vote(self, message: RequestVote) -> bool:
         """Return whether to vote for the candidate: the first of its term whose log is up to date."""
         free = self.vote == message.source or (self.vote is None and self.leader is None)
-        return message.term == self.term and free and self._log_is_up_to_date(message)
+        return message.term == self.term and free and self._is_log_up_to_date(message)
 
-    def _log_is_up_to_date(self, message: RequestVote | RequestPreVote) -> bool:
+    def _is_log_up_to_date(self, message: RequestVote | RequestPreVote) -> bool:
         """Return whether the candidate's log is at least as up to date as this server's (section 5.4.1)."""
         return (message.last_term, message.last_index) >= (self._log.last_term, self._log.last_index)

@@ -23,18 +23,18 @@ class Heartbeats(Replication):
         if self._now_ns >= self._transfer_deadline_ns:
             self._end_transfer()
         if self._now_ns >= self._heartbeat_ns:
-            self._forgive_silence(self._stood_still_for_ns(self._heartbeat_ns))
-            if not self._hears_quorum():
+            self._discount_pause(self._measure_pause_ns(self._heartbeat_ns))
+            if not self._has_quorum_contact():
                 self._become_follower(self.term)
                 return
             for progress in self._progress.values():
-                self._check_silence(progress)
+                self._retry_silent_follower(progress)
             self._heartbeat_ns = self._now_ns + self._config.heartbeat_interval_ns
-            self._start_round()
-        if self._now_ns >= self._tell_commit_ns:
-            self._tell_commit()
+            self._start_heartbeat_round()
+        if self._now_ns >= self._commit_broadcast_ns:
+            self._broadcast_commit()
 
-    def _start_round(self) -> None:
+    def _start_heartbeat_round(self) -> None:
         """Send a heartbeat to every follower. A quorum of responses confirms the reads that wait now."""
         self._round += 1
         if self.own_term_is_committed:
@@ -43,34 +43,39 @@ class Heartbeats(Replication):
             self._send_entries(progress, ())
         self._confirm_reads()
 
-    def _hears_quorum(self) -> bool:
+    def _has_quorum_contact(self) -> bool:
         """Return whether a quorum has answered within the leader lease timeout (check-quorum)."""
         contacts = [progress.contact_ns for progress in self._voting_progress]
-        return self._agreed(self._now_ns, contacts) >= self._now_ns - self._config.leader_lease_timeout_ns
+        return (
+            self._quorum_value(self._now_ns, contacts) >= self._now_ns - self._config.leader_lease_timeout_ns
+        )
 
-    def _check_silence(self, progress: Progress) -> None:
+    def _retry_silent_follower(self, progress: Progress) -> None:
         """Assume that messages to a silent follower were lost: probe it, or resend its snapshot chunk."""
         if not self._is_alive(progress):
-            progress.probe(progress.match_index + 1)
+            progress.become_probe(progress.match_index + 1)
         elif (
             progress.state is SNAPSHOT
             and self._now_ns - progress.snapshot_sent_ns >= self._config.election_timeout_ns
         ):
             self._send_chunk(progress)
 
-    def _stood_still_for_ns(self, deadline_ns: int) -> int:
+    def _measure_pause_ns(self, deadline_ns: int) -> int:
         """Return how long after `deadline_ns` this tick came, or 0 if that is within normal jitter."""
         late_ns = self._now_ns - deadline_ns
         return late_ns if late_ns >= self._config.heartbeat_interval_ns else 0
 
-    def _forgive_silence(self, still_ns: int) -> None:
-        """Exclude a pause of this leader, `still_ns` long, from the time that its followers were silent.
+    def _discount_pause(self, pause_ns: int) -> None:
+        """Exclude a pause of this leader, `pause_ns` long, from the time that its followers were silent.
 
         This applies only while no other leader can have been elected, that is, while a quorum has answered a
         message sent within the heartbeat timeout. A partitioned leader therefore steps down by then, however
         often it pauses.
         """
         sent = [progress.lease_ns for progress in self._voting_progress]
-        if still_ns and self._agreed(self._now_ns, sent) > self._now_ns - self._config.heartbeat_timeout_ns:
+        if (
+            pause_ns
+            and self._quorum_value(self._now_ns, sent) > self._now_ns - self._config.heartbeat_timeout_ns
+        ):
             for progress in self._progress.values():
-                progress.contact_ns = min(self._now_ns, progress.contact_ns + still_ns)
+                progress.contact_ns = min(self._now_ns, progress.contact_ns + pause_ns)

@@ -48,7 +48,7 @@ class Log:
         self._batch: tuple[Entry, ...] = ()
 
     @classmethod
-    def after_snapshot(cls, snapshot: Snapshot, entries: Sequence[Entry]) -> Log:
+    def from_snapshot(cls, snapshot: Snapshot, entries: Sequence[Entry]) -> Log:
         """Build the log of a restarting server from its snapshot and its stored entries.
 
         The entries are dropped if they conflict with the snapshot or end before it. Raises InvariantViolation
@@ -120,7 +120,7 @@ class Log:
         del self._entries[position:]
         self.last_index = first - 1
         self.last_term = self._entries[-1].term if self._entries else self.base_term
-        self._forget_after(first - 1)
+        self._discard_writes_after(first - 1)
 
     def reset(self, index: int, term: int, common_index: int) -> None:
         """Discard all entries, and continue after a snapshot that ends at `index` and `term`.
@@ -131,7 +131,7 @@ class Log:
         self.size = 0
         self.base_index = self.last_index = index
         self.base_term = self.last_term = term
-        self._forget_after(common_index)
+        self._discard_writes_after(common_index)
         self.persisted_index = index
 
     def compact(self, index: int) -> None:
@@ -146,7 +146,7 @@ class Log:
         del self._entries[:position]
         self.base_index, self.base_term = index, term
 
-    def trailing_index(self, index: int, entries_max: int, bytes_max: int) -> int:
+    def find_compaction_index(self, index: int, entries_max: int, bytes_max: int) -> int:
         """Return the index to compact to, so that the entries kept up to `index` are within both limits."""
         first, size = index, 0
         while first > max(self.base_index, index - entries_max):
@@ -156,7 +156,7 @@ class Log:
             first -= 1
         return first
 
-    def last_index_within(self, index: int, term: int) -> int:
+    def find_conflict_by_term(self, index: int, term: int) -> int:
         """Return the last index up to `index` whose entry has at most `term`. The search stops at the base.
 
         If another log has `term` at `index`, or ends there, the two logs cannot match at any later index.
@@ -167,20 +167,20 @@ class Log:
         position = min(index, self.last_index) - self.base_index
         return self.base_index + bisect_right(self._entries, term, 0, position, key=_term)
 
-    def hand_over(self, batch: int) -> tuple[Entry, ...]:
+    def take_unpersisted(self, batch: int) -> tuple[Entry, ...]:
         """Return the entries not yet passed to storage, and record that `batch` writes them."""
         entries = self.slice(self.persisted_index + 1, self.last_index)
         self.persisted_index = self.last_index
         self._syncing.append((batch, self.last_index))
         return entries
 
-    def synced(self, batch: int) -> None:
+    def mark_synced(self, batch: int) -> None:
         """Record that `batch` and all earlier batches are on disk."""
         syncing = self._syncing
         while syncing and syncing[0][0] <= batch:
             self.synced_index = syncing.popleft()[1]
 
-    def _forget_after(self, index: int) -> None:
+    def _discard_writes_after(self, index: int) -> None:
         """Discard the storage progress after `index`, so that writes of replaced entries do not count."""
         self.rewrites += 1
         self.persisted_index = min(self.persisted_index, index)

@@ -73,7 +73,7 @@ ERA = 2**40
 The surviving servers have different terms and do not know those of the lost servers, so they all jump to a
 term that no sequence of elections can have reached.
 """
-_TOLD = 2**12
+_ERAS_PER_RECOVERY = 2**12
 """The number of eras per recovery count. A hash of the recovered configuration selects one of them."""
 
 
@@ -83,13 +83,13 @@ def first_term(of: Configuration, after: int) -> int:
     `after` is the server's latest term. Servers get the same era only if they have the same configuration and
     have been through the same number of recoveries.
     """
-    told = zlib.crc32(encode_configuration(of)) % _TOLD
-    return ((recoveries(after) + 1) * _TOLD + told) * ERA
+    configuration_hash = zlib.crc32(encode_configuration(of)) % _ERAS_PER_RECOVERY
+    return ((recoveries(after) + 1) * _ERAS_PER_RECOVERY + configuration_hash) * ERA
 
 
 def recoveries(term: int) -> int:
     """Return the number of manual recoveries that preceded `term`."""
-    return term // ERA // _TOLD
+    return term // ERA // _ERAS_PER_RECOVERY
 
 
 class Recovery(msgspec.Struct, frozen=True):

@@ -45,7 +45,7 @@ class Progress:
     contact_ns: int
     """When the follower's last response arrived; before the first, when the leader began to track it.
 
-    `Raft._forgive_silence` moves it forward after the leader was paused.
+    `Raft._discount_pause` moves it forward after the leader was paused.
     """
     has_answered: bool = False
     state: ProgressState = PROBE
@@ -64,27 +64,27 @@ class Progress:
     """The offset of the snapshot chunk in flight."""
     snapshot_sent_ns: int = 0
 
-    def probe(self, next_index: int) -> None:
+    def become_probe(self, next_index: int) -> None:
         """Enter the PROBE state. The first probe tests the entry before `next_index`."""
         self.state = PROBE
         self.next_index = next_index
         self.in_flight.clear()
         self.snapshot = None
 
-    def replicate(self) -> None:
+    def become_replicate(self) -> None:
         """Enter the REPLICATE state, and send the entries after `match_index`."""
         self.state = REPLICATE
         self.next_index = max(self.next_index, self.match_index + 1)
         self.snapshot = None
 
-    def send_snapshot(self, snapshot: Snapshot) -> None:
+    def become_snapshot(self, snapshot: Snapshot) -> None:
         """Enter the SNAPSHOT state, at the first chunk of `snapshot`."""
         self.state = SNAPSHOT
         self.in_flight.clear()
         self.snapshot = snapshot
         self.snapshot_offset = 0
 
-    def needs_no_snapshot(self, base_index: int) -> bool:
+    def is_snapshot_done(self, base_index: int) -> bool:
         """Return whether the follower has installed the snapshot, or its log has reached `base_index`.
 
         If the leader has compacted again meanwhile, the follower may still need a newer snapshot.
@@ -92,12 +92,12 @@ class Progress:
         assert self.snapshot is not None
         return self.match_index >= min(self.snapshot.index, base_index)
 
-    def sent_through(self, index: int) -> None:
+    def record_sent(self, index: int) -> None:
         """Record that the entries up to `index` were sent, and assume that they will arrive."""
         self.next_index = index + 1
         self.in_flight.append(index)
 
-    def acknowledged(self, index: int) -> None:
+    def record_ack(self, index: int) -> None:
         """Record that the follower has all entries up to `index`, which exceeds `match_index`."""
         self.match_index = index
         self.next_index = max(self.next_index, index + 1)

@@ -37,7 +37,7 @@ class ReadOnly(RaftState):
 
     def _confirmed_round(self) -> int:
         """Return the latest heartbeat round that a quorum has answered. This server led when it began."""
-        return self._agreed(self._round, [progress.round for progress in self._voting_progress])
+        return self._quorum_value(self._round, [progress.round for progress in self._voting_progress])
 
     def lease_is_valid(self, now_ns: int) -> bool:
         """Return whether a read may be served from the applied state without a round trip (thesis 6.4.1).
@@ -45,7 +45,7 @@ class ReadOnly(RaftState):
         No other leader exists while a quorum has answered a message sent within the leader lease timeout. A
         follower that rejects entries because its log differs counts too: it has heard the leader and stays
         out of elections (4.2.3), even after a power cut. A server that rejects the term does not count; see
-        `_refuse_term`.
+        `_reject_stale_term`.
 
         A new leader has all committed entries but may not have applied them. Its lease is therefore valid
         only after it has applied an entry of its own term (6.4, steps 1 and 4).
@@ -59,4 +59,4 @@ class ReadOnly(RaftState):
         if self.applied_index < self._own_term_index:
             return False
         sent = [progress.lease_ns for progress in self._voting_progress]
-        return self._agreed(now_ns, sent) > now_ns - self._config.leader_lease_timeout_ns
+        return self._quorum_value(now_ns, sent) > now_ns - self._config.leader_lease_timeout_ns

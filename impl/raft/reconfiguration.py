@@ -31,7 +31,7 @@ class Reconfiguration(Replication):
             raise ConfigurationChangeRefused("a cluster needs a voter")
         if self.term == 0:
             self.term = 1
-            self._hard_state_changed()
+            self._mark_hard_state_changed()
         first = Entry(1, 1, int(EntryKind.CONFIGURATION), encode_configuration(configuration))
         self._log.append(first)
         self._configurations.append(first)

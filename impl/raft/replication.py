@@ -47,7 +47,7 @@ class Replication(Snapshots, ReadOnly, Transfer):
         while progress.next_index <= log.last_index and len(progress.in_flight) < config.append_in_flight_max:
             entries = log.batch(progress.next_index, config.append_entries_max, config.append_bytes_max)
             self._send_entries(progress, entries)
-            progress.sent_through(entries[-1].index)
+            progress.record_sent(entries[-1].index)
 
     def _send_entries(self, progress: Progress, entries: tuple[Entry, ...]) -> None:
         """Send an AppendEntries that starts at `progress.next_index`. An empty one is a heartbeat or probe.
@@ -85,30 +85,30 @@ class Replication(Snapshots, ReadOnly, Transfer):
             progress.round = message.round
             self._confirm_reads()
         if message.rejected:
-            self._back_up(progress, message)
+            self._on_append_rejected(progress, message)
         else:
-            self._advance(progress, message.index)
+            self._on_append_accepted(progress, message.index)
 
-    def _advance(self, progress: Progress, index: int) -> None:
+    def _on_append_accepted(self, progress: Progress, index: int) -> None:
         """Record that the follower has all entries up to `index` on disk."""
         if index > self._log.last_index:
             if self.era and index > progress.match_index:
                 # The follower was part of a recovery, but started after the others had elected a leader
                 # without its entries.
                 raise OtherEra(f"{progress.id} has entry {index}, and {self.id} leads without it")
-            raise self._violation(f"{progress.id} acknowledged entry {index}, which was never sent")
+            raise self._make_violation(f"{progress.id} acknowledged entry {index}, which was never sent")
         if index > progress.match_index:
-            progress.acknowledged(index)
+            progress.record_ack(index)
         state = progress.state
         if (state is PROBE and index >= progress.next_index - 1) or (
-            state is SNAPSHOT and progress.needs_no_snapshot(self._log.base_index)
+            state is SNAPSHOT and progress.is_snapshot_done(self._log.base_index)
         ):
-            progress.replicate()
+            progress.become_replicate()
         if index > self.commit_index:
             self._maybe_commit()
-        self._maybe_hand_over()
+        self._maybe_send_timeout_now()
 
-    def _back_up(self, progress: Progress, message: AppendReply) -> None:
+    def _on_append_rejected(self, progress: Progress, message: AppendReply) -> None:
         """Handle a rejection: probe again at the last index where the logs may match.
 
         Rejections of messages sent before the latest probe or acknowledgement are stale, and are ignored.
@@ -123,40 +123,40 @@ class Replication(Snapshots, ReadOnly, Transfer):
         ):
             return
         hint = min(message.hint_index, message.index - 1)
-        progress.probe(self._log.last_index_within(hint, message.hint_term) + 1)
+        progress.become_probe(self._log.find_conflict_by_term(hint, message.hint_term) + 1)
         self._send_entries(progress, ())
 
     # ---- The follower
 
     def _on_append_entries(self, message: AppendEntries) -> None:
         if message.term < self.term:
-            self._refuse_term(message)
+            self._reject_stale_term(message)
             return
-        self._hear_leader(message.source)
+        self._record_leader_contact(message.source)
         log = self._log
         if message.previous_index < log.base_index:
             # Compacted entries are committed, so they match the leader's.
             self._acknowledge(message, self.commit_index)
-        elif not self._matches(message):
+        elif not self._has_previous_entry(message):
             if message.previous_index <= self.commit_index:
-                raise self._violation(
+                raise self._make_violation(
                     f"the leader {message.source} has term {message.previous_term} at the committed entry "
                     f"{message.previous_index} of term {log.term_at(message.previous_index)}"
                 )
-            hint = log.last_index_within(message.previous_index - 1, message.previous_term)
+            hint = log.find_conflict_by_term(message.previous_index - 1, message.previous_term)
             self._reject(message, max(hint, self.commit_index))
         else:
             if message.entries:
-                self._store(message.entries)
+                self._store_entries(message.entries)
             last_new_index = message.previous_index + len(message.entries)
             self._commit_to(min(message.commit_index, last_new_index))
             self._acknowledge(message, last_new_index)
 
-    def _matches(self, message: AppendEntries) -> bool:
+    def _has_previous_entry(self, message: AppendEntries) -> bool:
         """Return whether the log has the entry that precedes the new ones (the consistency check)."""
         return self._log.term_at(message.previous_index) == message.previous_term
 
-    def _store(self, entries: tuple[Entry, ...]) -> None:
+    def _store_entries(self, entries: tuple[Entry, ...]) -> None:
         """Append the entries that the log lacks.
 
         Only a conflict truncates the log, because the message may be a delayed one with fewer entries.
@@ -180,7 +180,7 @@ class Replication(Snapshots, ReadOnly, Transfer):
     def _truncate(self, first: int) -> None:
         """Drop the entries from index `first` on, which conflict with the leader's."""
         if first <= self.commit_index:
-            raise self._violation(
+            raise self._make_violation(
                 f"the committed entry {first} of term {self._log.term_at(first)} is replaced"
             )
         self._log.truncate(first)
@@ -194,12 +194,12 @@ class Replication(Snapshots, ReadOnly, Transfer):
         are.
         """
         durable_index = self._log.synced_index
-        if self._hard_state_is_synced() and (not message.entries or index <= durable_index):
-            self._send_now.append(self._accepted(message, min(index, durable_index)))
+        if self._is_hard_state_synced() and (not message.entries or index <= durable_index):
+            self._send_now.append(self._make_accept_reply(message, min(index, durable_index)))
         else:
-            self._when_synced(self._accepted(message, index))
+            self._send_when_synced(self._make_accept_reply(message, index))
 
-    def _accepted(self, message: AppendEntries, index: int) -> AppendReply:
+    def _make_accept_reply(self, message: AppendEntries, index: int) -> AppendReply:
         return AppendReply(self.id, message.source, self.term, False, index, message.round, message.sent_ns)
 
     def _reject(self, message: AppendEntries, hint_index: int) -> None:
@@ -219,21 +219,23 @@ class Replication(Snapshots, ReadOnly, Transfer):
             hint_index,
             self._log.term_at(hint_index) or 0,
         )
-        if self._hard_state_is_synced():
+        if self._is_hard_state_synced():
             self._send_now.append(reply)
         else:
-            self._when_synced(reply)
+            self._send_when_synced(reply)
 
     # ---- Commitment
 
     def _maybe_commit(self) -> None:
         """Commit the entries that a quorum has on disk, if the last one is from this term (section 5.4.2)."""
-        index = self._agreed(
+        index = self._quorum_value(
             self._own_match_index(), [progress.match_index for progress in self._voting_progress]
         )
-        if index > self.commit_index and self._may_commit(index):
+        if index > self.commit_index and self._can_commit(index):
             self._commit_to(index)
-            self._tell_commit_ns = min(self._tell_commit_ns, self._now_ns + self._config.commit_timeout_ns)
+            self._commit_broadcast_ns = min(
+                self._commit_broadcast_ns, self._now_ns + self._config.commit_timeout_ns
+            )
             if not self._is_voter and self._configurations.latest_index <= self.commit_index:
                 self._become_follower(self.term)  # It was removed or demoted (thesis section 4.2.2).
 
@@ -241,13 +243,13 @@ class Replication(Snapshots, ReadOnly, Transfer):
         """Return the leader's own match index, which covers only the entries on its disk."""
         return self._log.synced_index
 
-    def _may_commit(self, index: int) -> bool:
+    def _can_commit(self, index: int) -> bool:
         """Return whether the entry is from the leader's term. Older ones are not committed by counting."""
         return self._log.term_at(index) == self.term
 
-    def _tell_commit(self) -> None:
+    def _broadcast_commit(self) -> None:
         """Send the commit index to the followers that have not received it with entries."""
-        self._tell_commit_ns = NEVER_NS
+        self._commit_broadcast_ns = NEVER_NS
         for progress in self._progress.values():
             if progress.commit_index_sent < self.commit_index:
                 self._send_entries(progress, ())

@@ -26,16 +26,20 @@ class Snapshots(Terms):
         if snapshot.index <= self.snapshot_index():
             return
         if snapshot.index > self.applied_index:
-            raise self._violation(f"a snapshot at {snapshot.index}, applied only up to {self.applied_index}")
+            raise self._make_violation(
+                f"a snapshot at {snapshot.index}, applied only up to {self.applied_index}"
+            )
         if snapshot.term != self._log.term_at(snapshot.index):
-            raise self._violation(
+            raise self._make_violation(
                 f"a snapshot at {snapshot.index} of term {snapshot.term}, but the entry there has term "
                 f"{self._log.term_at(snapshot.index)}"
             )
         self._snapshot = snapshot
         self._configurations.compact(snapshot.index)
         config = self._config
-        base_index = self._log.trailing_index(snapshot.index, config.trailing_entries, config.trailing_bytes)
+        base_index = self._log.find_compaction_index(
+            snapshot.index, config.trailing_entries, config.trailing_bytes
+        )
         if base_index > self._log.base_index:
             self._log.compact(base_index)
 
@@ -43,13 +47,13 @@ class Snapshots(Terms):
         """Return the term of the entry at `index`, to label a snapshot taken there."""
         term = self._log.term_at(index)
         if term is None:
-            raise self._violation(f"the term of entry {index} is wanted, which is not in the log")
+            raise self._make_violation(f"the term of entry {index} is wanted, which is not in the log")
         return term
 
     def configuration_at(self, index: int) -> Configuration:
         """Return the configuration in force at `index`, to label a snapshot taken there."""
         if not self.snapshot_index() <= index <= self._log.last_index:
-            raise self._violation(f"the configuration at {index} is wanted, which is not in the log")
+            raise self._make_violation(f"the configuration at {index} is wanted, which is not in the log")
         return self._configurations.at(index)
 
     def snapshot_index(self) -> int:
@@ -61,9 +65,11 @@ class Snapshots(Terms):
     def _maybe_send_snapshot(self, progress: Progress) -> None:
         """Start sending the snapshot to a follower whose next entry is compacted, unless it is silent."""
         if self._snapshot is None:
-            raise self._violation(f"the log is compacted to {self._log.base_index}, but there is no snapshot")
+            raise self._make_violation(
+                f"the log is compacted to {self._log.base_index}, but there is no snapshot"
+            )
         if self._is_alive(progress):
-            progress.send_snapshot(self._snapshot)
+            progress.become_snapshot(self._snapshot)
             self._send_chunk(progress)
 
     def _send_chunk(self, progress: Progress) -> None:
@@ -105,11 +111,11 @@ class Snapshots(Terms):
 
     def _on_install_snapshot(self, message: InstallSnapshot) -> None:
         if message.term < self.term:
-            self._refuse_term(message)
+            self._reject_stale_term(message)
             return
-        self._hear_leader(message.source)
+        self._record_leader_contact(message.source)
         if message.index > self.commit_index:
-            if self._describes_prefix(message):
+            if self._has_snapshot_last_entry(message):
                 self._commit_to(message.index)
             else:
                 offset = self._assembly.add(message)
@@ -120,21 +126,21 @@ class Snapshots(Terms):
                         SnapshotReply(self.id, message.source, self.term, message.index, offset)
                     )
                     return
-                self._install(message, self._assembly.finish())
-        self._when_synced(AppendReply(self.id, message.source, self.term, False, self.commit_index))
+                self._install_snapshot(message, self._assembly.finish())
+        self._send_when_synced(AppendReply(self.id, message.source, self.term, False, self.commit_index))
 
-    def _describes_prefix(self, message: InstallSnapshot) -> bool:
+    def _has_snapshot_last_entry(self, message: InstallSnapshot) -> bool:
         """Return whether the log has the snapshot's last entry (Figure 13, step 6).
 
         If so, the entries after it must stay: they may have been acknowledged and counted toward a commit.
         """
         return self._log.term_at(message.index) == message.index_term
 
-    def _install(self, message: InstallSnapshot, data: bytes) -> None:
+    def _install_snapshot(self, message: InstallSnapshot, data: bytes) -> None:
         """Discard the entire log and reset the state machine (Figure 13, steps 7 and 8)."""
         snapshot = Snapshot(message.index, message.index_term, message.configuration, data)
         self._snapshot = self._snapshot_received = snapshot
         self._log.reset(snapshot.index, snapshot.term, self.commit_index)
-        self.commit_index = self._handed_index = snapshot.index
+        self.commit_index = self._applying_index = snapshot.index
         self._configurations.reset(snapshot.index, snapshot.configuration)
         self._use_latest_configuration()

@@ -59,10 +59,10 @@ class RaftState:
 
         self._snapshot = restored.snapshot
         base = restored.snapshot or Snapshot(0, 0, Configuration(), b"")
-        self._log = Log.after_snapshot(base, restored.entries)
+        self._log = Log.from_snapshot(base, restored.entries)
         self.commit_index = base.index
         self.applied_index = base.index
-        self._handed_index = base.index
+        self._applying_index = base.index
         """The last index that was returned in `Effects.apply`."""
         entries = self._log.slice(base.index + 1, self._log.last_index)
         self._configurations = ConfigurationHistory(base.index, base.configuration, entries)
@@ -83,7 +83,7 @@ class RaftState:
         """The batch of effects that writes the current term and vote."""
         if restored.recovery is not None and restored.recovery.term > self.term:
             self.term, self.vote = restored.recovery.term, None
-            self._hard_state_changed()
+            self._mark_hard_state_changed()
         self._send_now: list[Message] = []
         self._send_after_sync: list[Message] = []
         self._reads_confirmed: list[tuple[int, int]] = []
@@ -94,8 +94,8 @@ class RaftState:
         # As a candidate or pre-candidate.
         self._votes: dict[ServerId, bool] = {}
         self._election_deadline_ns = now_ns + self._random_timeout_ns(config.heartbeat_timeout_ns)
-        self._ask_again_ns = NEVER_NS
-        self._has_listened = False
+        self._pre_vote_retry_ns = NEVER_NS
+        self._is_timeout_extended = False
         """Whether the election timeout was extended after a pause, to read queued messages. It is extended
         only once, or an overloaded server would never start an election."""
 
@@ -106,7 +106,7 @@ class RaftState:
         self._round = 0
         self._own_term_index = NEVER_NS
         self._heartbeat_ns = NEVER_NS
-        self._tell_commit_ns = NEVER_NS
+        self._commit_broadcast_ns = NEVER_NS
         self._transfer_deadline_ns = NEVER_NS
         self.transfer_target: ServerId | None = None
         """The target of the running leadership transfer, or None."""
@@ -116,7 +116,7 @@ class RaftState:
         self._is_voter = False
         self._use_latest_configuration()
         if self.term < self._log.last_term:
-            raise self._violation(f"the log ends with an entry of the later term {self._log.last_term}")
+            raise self._make_violation(f"the log ends with an entry of the later term {self._log.last_term}")
 
     # ---- Views
 
@@ -147,19 +147,19 @@ class RaftState:
 
     # ---- Durability
 
-    def _when_synced(self, message: Message) -> None:
+    def _send_when_synced(self, message: Message) -> None:
         """Send `message` after all state changes so far are on disk."""
         self._send_after_sync.append(message)
 
-    def _hard_state_changed(self) -> None:
+    def _mark_hard_state_changed(self) -> None:
         self._hard_state_batch = self._batch + 1
 
-    def _hard_state_is_synced(self) -> bool:
+    def _is_hard_state_synced(self) -> bool:
         return self._hard_state_batch <= self._synced_batch
 
     # ---- Quorums
 
-    def _agreed(self, own: int, others: list[int]) -> int:
+    def _quorum_value(self, own: int, others: list[int]) -> int:
         """Return the greatest value that a quorum of voters has reached. Modifies `others`.
 
         `own` is this server's value, which counts only if it is a voter. `others` has one value per other
@@ -176,7 +176,7 @@ class RaftState:
 
     def _commit_to(self, index: int) -> None:
         if index > self._log.last_index:
-            raise self._violation(f"entry {index} is committed but not in the log")
+            raise self._make_violation(f"entry {index} is committed but not in the log")
         self.commit_index = max(self.commit_index, index)
 
     def _use_latest_configuration(self) -> None:
@@ -189,9 +189,9 @@ class RaftState:
         if self._is_voter and not was_voter:
             self._restart_election_timer(self._config.heartbeat_timeout_ns)
         if self.role is LEADER:
-            self._follow_members()
+            self._rebuild_progress()
 
-    def _follow_members(self) -> None:
+    def _rebuild_progress(self) -> None:
         """Keep one `Progress` per other member. A new member is probed from the end of the leader's log."""
         known = self._progress
         self._progress = {}
@@ -207,7 +207,7 @@ class RaftState:
     # ---- The election timer
 
     def _restart_election_timer(self, timeout_ns: int) -> None:
-        self._has_listened = False
+        self._is_timeout_extended = False
         self._election_deadline_ns = self._now_ns + self._random_timeout_ns(timeout_ns)
 
     def _random_timeout_ns(self, timeout_ns: int) -> int:
@@ -216,7 +216,7 @@ class RaftState:
 
     # ---- Errors
 
-    def _violation(self, what: str) -> InvariantViolation:
+    def _make_violation(self, what: str) -> InvariantViolation:
         """Return an InvariantViolation that describes `what` and this server's state."""
         return InvariantViolation(
             f"{what} [server {self.id}, {self.role.value}, term {self.term}, vote {self.vote}, leader "

@@ -30,7 +30,7 @@ from splitbrain.impl.raft.types import FOLLOWER, LEADER, NEVER_NS
 class Terms(RaftState):
     """The rules that every role follows when it meets a term or a leader."""
 
-    def _may_change_eras_with(self, message: Message) -> bool:
+    def _can_cross_eras(self, message: Message) -> bool:
         """Return whether a message from another era is accepted.
 
         A new server has no era until it has a leader. Servers that an operator recovered together accept each
@@ -40,17 +40,17 @@ class Terms(RaftState):
         is_answer = isinstance(message, AppendReply | SnapshotReply | PreVoteReply | VoteReply)
         return (is_new and not is_answer) or message.source in self._recovered
 
-    def _meet_higher_term(self, message: Message) -> bool:
+    def _handle_higher_term(self, message: Message) -> bool:
         """Adopt the higher term of `message` if necessary, and return whether to handle the message."""
         match message:
             case RequestPreVote() | PreVoteReply(granted=True):
                 return True  # A pre-vote carries a term that has not started.
-            case RequestVote(transfer=False) if self._heard_leader_lately():
+            case RequestVote(transfer=False) if self._has_recent_leader_contact():
                 return False
         self._become_follower(message.term)
         return True
 
-    def _refuse_term(self, message: AppendEntries | InstallSnapshot) -> None:
+    def _reject_stale_term(self, message: AppendEntries | InstallSnapshot) -> None:
         """Tell the sender that its term is over.
 
         The sender may be the leader of the current term when the response arrives. The response therefore has
@@ -65,13 +65,13 @@ class Terms(RaftState):
             self.term = term
             self.vote = None
             self.leader = None
-            self._hard_state_changed()
+            self._mark_hard_state_changed()
         if was is LEADER:
             self.leader = None
             self._progress = {}
             self._voting_progress = []
             self._reads_failed += self._reads.fail()
-            self._own_term_index = self._heartbeat_ns = self._tell_commit_ns = NEVER_NS
+            self._own_term_index = self._heartbeat_ns = self._commit_broadcast_ns = NEVER_NS
             self._end_transfer()
             self._restart_election_timer(self._config.heartbeat_timeout_ns)
 
@@ -79,17 +79,17 @@ class Terms(RaftState):
         self.transfer_target = None
         self._transfer_deadline_ns = NEVER_NS
 
-    def _hear_leader(self, source: ServerId) -> None:
+    def _record_leader_contact(self, source: ServerId) -> None:
         """Record a message from the leader of the current term, and restart the election timer."""
         if self.role is LEADER or (self.leader is not None and self.leader != source):
-            raise self._violation(f"two leaders in one term: {self.leader} and {source}")
+            raise self._make_violation(f"two leaders in one term: {self.leader} and {source}")
         if self.role is not FOLLOWER:
             self._become_follower(self.term)
         self.leader = source
         self.leader_contact_ns = self._now_ns
         self._restart_election_timer(self._config.heartbeat_timeout_ns)
 
-    def _heard_leader_lately(self) -> bool:
+    def _has_recent_leader_contact(self) -> bool:
         """Return whether a leader is active, so that this server ignores elections (thesis section 4.2.3)."""
         if self.role is LEADER:
             return True

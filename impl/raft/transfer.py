@@ -29,9 +29,9 @@ class Transfer(Terms):
         best = max(choice, key=lambda progress: (self._is_alive(progress), progress.match_index))
         self.transfer_target = best.id
         self._transfer_deadline_ns = now_ns + self._config.election_timeout_ns
-        self._maybe_hand_over()
+        self._maybe_send_timeout_now()
 
-    def _maybe_hand_over(self) -> None:
+    def _maybe_send_timeout_now(self) -> None:
         """Tell the target to start an election once it has the whole log, and the whole log is committed.
 
         With the whole log, the target can win. Waiting for the commit lets this leader report the outcome of

@@ -36,7 +36,7 @@ class Ledger(Protocol):
     def note_effect(self, change: Hashable, effect: Hashable, description: str) -> None: ...
 
 
-class Effects:
+class EffectReporter:
     """Attaches observers to the agents of one cluster. The observers add no suspension points."""
 
     def __init__(self, ledger: Ledger) -> None:
@@ -44,11 +44,11 @@ class Effects:
         self._numbers = count()
         """A source of ids for effects that happen on a single node."""
 
-    def agent(self, make: Callable[..., Agent], node: str) -> Callable[..., Agent]:
+    def wrap_agent(self, make: Callable[..., Agent], node: str) -> Callable[..., Agent]:
         """Wrap the agent factory `make` so that its agents report their requests and effects."""
 
         def make_observed(*arguments: Any) -> Agent:
-            agent = make(*arguments, leadership=self._leadership(node))
+            agent = make(*arguments, leadership=self._wrap_leadership(node))
             self._observe_requests(agent)
             self._observe_events(agent, node)
             self._observe_services(agent, node)
@@ -56,8 +56,8 @@ class Effects:
 
         return make_observed
 
-    def state(self, state: type[StateMachine], datacenter: str, node: str) -> type[StateMachine]:
-        """Return a subclass of `state` that reports each log entry that changes a key."""
+    def wrap_state(self, state: type[StateMachine], datacenter: str, node: str) -> type[StateMachine]:
+        """Return a subclass of `wrap_state` that reports each log entry that changes a key."""
         ledger = self._ledger
 
         class Observed(state):  # type: ignore[valid-type,misc]
@@ -71,16 +71,16 @@ class Effects:
 
         return Observed
 
-    def _leadership(self, node: str) -> type[Leadership]:
+    def _wrap_leadership(self, node: str) -> type[Leadership]:
         ledger, numbers = self._ledger, self._numbers
 
-        def renewed(id_: str) -> None:
+        def on_renewal(id_: str) -> None:
             ledger.note_effect(sessions.Renew(id_), next(numbers), f"{node} renewed the session {id_}")
 
         class Observed(Leadership):
             def __init__(self, driver: Driver, *others: Any) -> None:
                 super().__init__(driver, *others)
-                driver.observers.renewal.append(renewed)
+                driver.observers.renewal.append(on_renewal)
 
             async def apply(self, command: Command[Any]) -> Any:
                 # The entry that expires a session equals the one with which a client destroys it.

@@ -32,46 +32,46 @@ from splitbrain.impl.raft.messages import (
     TimeoutNow,
     VoteReply,
 )
-from splitbrain.impl.simulation.gossip.invariants import Watched as WatchedMember
-from splitbrain.impl.simulation.raft.invariants import Watched as WatchedServer
+from splitbrain.impl.simulation.gossip.invariants import WatchedGossip
+from splitbrain.impl.simulation.raft.invariants import WatchedRaft
 
-KEPT = 20_000
-UNDER_WAY = 1_000
+STEPS_MAX = 20_000
+IN_FLIGHT_MAX = 1_000
 """The number of in-flight messages tracked per link. Older ones count as lost."""
-ENTRIES = 12
+ENTRIES_SHOWN = 12
 """The number of entries shown from the end of a server's log."""
 
 Step = dict[str, Any]
 
 
-class Steps:
+class StepRecorder:
     """The recorder of a cluster's protocol trace. `now` returns the simulated time in seconds."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
-        self._steps: deque[Step] = deque(maxlen=KEPT)
+        self._steps: deque[Step] = deque(maxlen=STEPS_MAX)
         self._count = 0
         self._nodes: dict[str | Address, str] = {}
         """Maps server ids, member names and addresses to node names."""
-        self._news: dict[tuple[str, str], tuple[int, int]] = {}
+        self._last_sent: dict[tuple[str, str], tuple[int, int]] = {}
         """For each (source, target), the term and index of the last AppendEntries or AppendReply."""
-        self._under_way: defaultdict[tuple[Any, Any], deque[tuple[Any, Step]]] = defaultdict(
-            partial(deque, maxlen=UNDER_WAY)
+        self._in_flight: defaultdict[tuple[Any, Any], deque[tuple[Any, Step]]] = defaultdict(
+            partial(deque, maxlen=IN_FLIGHT_MAX)
         )
         """For each (source, target), the messages in flight and their steps."""
 
-    def told(self) -> Sequence[Step]:
+    def export(self) -> Sequence[Step]:
         """Return the steps in time order, with ids and addresses replaced by node names."""
         named = ("to", "vote", "leader", "member")
-        told = [
+        steps = [
             {key: self._nodes.get(value, value) if key in named else value for key, value in step.items()}
             for step in self._steps
         ]
-        if self._count > len(told):
-            told[0]["left_out"] = self._count - len(told)
-        return told
+        if self._count > len(steps):
+            steps[0]["left_out"] = self._count - len(steps)
+        return steps
 
-    def ended(self, node: str) -> None:
+    def record_stop(self, node: str) -> None:
         """Record that the node's agent has stopped."""
         self._add(node, ended=True)
 
@@ -83,17 +83,17 @@ class Steps:
 
     # --- Servers
 
-    def server(self, core: type[Raft], node: str) -> type[Raft]:
+    def instrument_raft(self, core: type[Raft], node: str) -> type[Raft]:
         """Return a subclass of the watched Raft `core` that records its steps."""
-        return cast(type[Raft], type(core.__name__, (_Server, core), {"_steps": self, "_node": node}))
+        return cast(type[Raft], type(core.__name__, (_TracedRaft, core), {"_steps": self, "_node": node}))
 
-    def runs(self, core: Raft, node: str) -> None:
+    def register_server(self, core: Raft, node: str) -> None:
         self._nodes[core.id] = node
 
-    def looks(self, core: Raft, node: str) -> None:
+    def record_state(self, core: Raft, node: str) -> None:
         """Record a server's current role, term, vote and log."""
         log = core.log
-        first = max(log.base_index, log.last_index - ENTRIES) + 1
+        first = max(log.base_index, log.last_index - ENTRIES_SHOWN) + 1
         self._add(
             node,
             role=core.role.value,
@@ -105,14 +105,14 @@ class Steps:
             commit=core.commit_index,
         )
 
-    def sent(self, message: Message, node: str) -> None:
-        said = self._says(message)
-        if said:
-            about, says = said
+    def record_sent(self, message: Message, node: str) -> None:
+        description = self._describe_raft_message(message)
+        if description:
+            about, says = description
             step = self._add(node, to=message.target, about=about, says=says)
-            self._under_way[message.source, message.target].append((message, step))
+            self._in_flight[message.source, message.target].append((message, step))
 
-    def _says(self, message: Message) -> tuple[str, str] | None:
+    def _describe_raft_message(self, message: Message) -> tuple[str, str] | None:
         """Return a message's topic and description, or None if it carries no new information."""
         term = message.term
         match message:
@@ -129,10 +129,10 @@ class Steps:
                 )
             case AppendEntries():
                 link = message.source, message.target
-                before, self._news[link] = self._news.get(link), (term, message.commit_index)
+                before, self._last_sent[link] = self._last_sent.get(link), (term, message.commit_index)
                 if message.entries:
-                    return "log", f"{_entries(message.entries)} for your log."
-                if before == self._news[link]:
+                    return "log", f"{_describe_entries(message.entries)} for your log."
+                if before == self._last_sent[link]:
                     return None
                 if before is None or before[0] != term:
                     return "log", f"I lead term {term}."
@@ -141,9 +141,11 @@ class Steps:
                 link = message.source, message.target
                 if message.rejected:
                     return "log", f"No: I am in term {term}, and that does not fit my log."
-                before, self._news[link] = self._news.get(link), (term, message.index)
+                before, self._last_sent[link] = self._last_sent.get(link), (term, message.index)
                 return (
-                    None if before == self._news[link] else ("log", f"I have entries up to {message.index}.")
+                    None
+                    if before == self._last_sent[link]
+                    else ("log", f"I have entries up to {message.index}.")
                 )
             case InstallSnapshot():
                 return ("log", f"Here is the state after entry {message.index}.") if message.done else None
@@ -154,39 +156,41 @@ class Steps:
             case _:
                 assert_never(message)
 
-    def received(self, message: Message) -> None:
-        self._arrived((message.source, message.target), message)
+    def record_received(self, message: Message) -> None:
+        self._mark_arrived((message.source, message.target), message)
 
-    def _arrived(self, link: tuple[Any, Any], message: Any) -> None:
-        under_way = self._under_way[link]
-        for place, (sent, step) in enumerate(under_way):
+    def _mark_arrived(self, link: tuple[Any, Any], message: Any) -> None:
+        in_flight = self._in_flight[link]
+        for place, (sent, step) in enumerate(in_flight):
             if sent == message:
                 step["arrived"] = self._now()
-                del under_way[place]
+                del in_flight[place]
                 return
 
     # --- Members
 
-    def member(self, core: type[Gossip], node: str, name: str) -> type[Gossip]:
+    def instrument_gossip(self, core: type[Gossip], node: str, name: str) -> type[Gossip]:
         """Return a subclass of the watched gossip `core` that records its steps if its member name is
         `name`."""
-        fields = {"_steps": self, "_node": node, "_told_name": name}
-        return cast(type[Gossip], type(core.__name__, (_Member, core), fields))
+        fields = {"_steps": self, "_node": node, "_traced_name": name}
+        return cast(type[Gossip], type(core.__name__, (_TracedGossip, core), fields))
 
-    def joins(self, core: Gossip, node: str) -> None:
+    def register_member(self, core: Gossip, node: str) -> None:
         self._nodes[core.name] = self._nodes[core._me.address] = node
 
-    def does(self, core: Gossip, node: str, effects: Sequence[Effect]) -> None:
+    def record_effects(self, core: Gossip, node: str, effects: Sequence[Effect]) -> None:
         for effect in effects:
             if isinstance(effect, MemberChanged) and effect.member.name != core.name:
                 self._add(node, member=effect.member.name, believes=effect.change)
             elif isinstance(effect, SendDatagram):
-                says = " ".join(filter(None, map(self._gossips, wire.decode_packet(effect.data))))
+                says = " ".join(
+                    filter(None, map(self._describe_gossip_message, wire.decode_packet(effect.data)))
+                )
                 if says:
                     step = self._add(node, to=effect.to, about="gossip", says=says)
-                    self._under_way[core._me.address, effect.to].append((effect.data, step))
+                    self._in_flight[core._me.address, effect.to].append((effect.data, step))
 
-    def _gossips(self, message: wire.PacketMessage) -> str:
+    def _describe_gossip_message(self, message: wire.PacketMessage) -> str:
         def named(name: str) -> str:
             return self._nodes.get(name, name)
 
@@ -211,68 +215,68 @@ class Steps:
             case _:
                 assert_never(message)
 
-    def heard(self, core: Gossip, data: bytes, source: Address) -> None:
-        self._arrived((source, core._me.address), data)
+    def record_datagram(self, core: Gossip, data: bytes, source: Address) -> None:
+        self._mark_arrived((source, core._me.address), data)
 
 
-def _entries(entries: Sequence[Entry]) -> str:
+def _describe_entries(entries: Sequence[Entry]) -> str:
     first, last = entries[0], entries[-1]
     numbers = f"Entry {first.index}" if first is last else f"Entries {first.index} to {last.index}"
     terms = f"term {first.term}" if first.term == last.term else f"terms {first.term} to {last.term}"
     return f"{numbers} of {terms}"
 
 
-class _Server(WatchedServer):
-    _steps: Steps
+class _TracedRaft(WatchedRaft):
+    _steps: StepRecorder
     _node: str
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._shown: tuple[Any, ...] = ()
-        self._steps.runs(self, self._node)
+        self._steps.register_server(self, self._node)
 
     def receive(self, message: Message, now_ns: int) -> None:
-        self._steps.received(message)
+        self._steps.record_received(message)
         super().receive(message, now_ns)
 
     def take(self) -> Effects:
         try:
             return super().take()
         finally:  # Also record a state that violates an invariant.
-            self._show()
+            self._record_if_changed()
 
-    def _sent(self, message: Message) -> None:
-        self._show()
-        self._steps.sent(message, self._node)  # Record first: this message may violate an invariant.
-        super()._sent(message)
+    def _report_sent(self, message: Message) -> None:
+        self._record_if_changed()
+        self._steps.record_sent(message, self._node)  # Record first: this message may violate an invariant.
+        super()._report_sent(message)
 
-    def _show(self) -> None:
+    def _record_if_changed(self) -> None:
         """Record the server's state if it has changed. It must precede the resulting messages in the
         trace."""
         log = self.log
         shown = self.role, self.term, self.vote, self.leader, self.commit_index, log.last_index, log.rewrites
         if shown != self._shown:
             self._shown = shown
-            self._steps.looks(self, self._node)
+            self._steps.record_state(self, self._node)
 
 
-class _Member(WatchedMember):
-    _steps: Steps
+class _TracedGossip(WatchedGossip):
+    _steps: StepRecorder
     _node: str
-    _told_name: str
+    _traced_name: str
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        if self.name == self._told_name:
-            self._steps.joins(self, self._node)
+        if self.name == self._traced_name:
+            self._steps.register_member(self, self._node)
 
     def datagram(self, data: bytes, source: Address, now_ns: int) -> None:
-        if self.name == self._told_name:
-            self._steps.heard(self, data, source)
+        if self.name == self._traced_name:
+            self._steps.record_datagram(self, data, source)
         super().datagram(data, source, now_ns)
 
     def take(self) -> list[Effect]:
         effects = super().take()
-        if self.name == self._told_name:
-            self._steps.does(self, self._node, effects)
+        if self.name == self._traced_name:
+            self._steps.record_effects(self, self._node, effects)
         return effects

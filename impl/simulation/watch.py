@@ -18,12 +18,12 @@ from splitbrain.impl.ports import Ports
 from splitbrain.impl.raft import Raft
 from splitbrain.impl.server import bootstrap, recovery
 from splitbrain.impl.server.agent import Agent
-from splitbrain.impl.simulation.effects import Effects, Ledger
+from splitbrain.impl.simulation.effects import EffectReporter, Ledger
 from splitbrain.impl.simulation.gossip.invariants import GossipInvariants
 from splitbrain.impl.simulation.raft.invariants import RaftInvariants
-from splitbrain.impl.simulation.steps import Steps
+from splitbrain.impl.simulation.steps import StepRecorder
 from splitbrain.impl.state import StateMachine
-from splitbrain.impl.storage.format import kinds_of_batches
+from splitbrain.impl.storage.format import record_kinds_in
 from splitbrain.impl.storage.replay import SNAPSHOT_FILE
 
 DIGEST_INTERVAL = 16
@@ -52,8 +52,8 @@ class Watch:
         self._programs: dict[str, Program] = {}
         self._nodes: dict[str, str] = {}
         """Maps Raft server ids to node names."""
-        self._steps: Steps | None = None
-        self._effects: Effects | None = None
+        self._steps: StepRecorder | None = None
+        self._effects: EffectReporter | None = None
 
     @property
     def entries(self) -> int:
@@ -62,15 +62,15 @@ class Watch:
 
     def tell(self, now: Callable[[], float]) -> None:
         """Start recording a protocol trace for `told`. `now` returns the simulated time in seconds."""
-        self._steps = Steps(now)
+        self._steps = StepRecorder(now)
 
     def told(self) -> Sequence[Mapping[str, Any]]:
         """Return the recorded protocol trace (see `steps`), which is empty unless `tell` was called."""
-        return () if self._steps is None else self._steps.told()
+        return () if self._steps is None else self._steps.export()
 
     def report_to(self, ledger: Ledger) -> None:
         """Report requests and their effects from now on (`effects`)."""
-        self._effects = Effects(ledger)
+        self._effects = EffectReporter(ledger)
 
     def started(self, node: str, program: Program) -> None:
         """Attach observers to an agent that is about to start on `node`.
@@ -79,7 +79,7 @@ class Watch:
         """
         self._watch_cores(node, program)
         if self._effects is not None:
-            program.make = self._effects.agent(program.make, node)
+            program.make = self._effects.wrap_agent(program.make, node)
 
     def _watch_cores(self, node: str, program: Program) -> None:
         parts: dict[str, Any] = getattr(program.make, "keywords", {})
@@ -88,31 +88,31 @@ class Watch:
         make: Any = program.make
         datacenter = program.config.datacenter
         if program.config.node_id:
-            program.make = partial(make, gossip=self._gossip.watching(gossip))
+            program.make = partial(make, gossip=self._gossip.instrument(gossip))
             return
-        raft, gossip = self._raft[datacenter].watching(raft), self._gossip.watching(gossip)
+        raft, gossip = self._raft[datacenter].instrument(raft), self._gossip.instrument(gossip)
         if self._steps is not None:
-            raft = self._steps.server(raft, node)
-            gossip = self._steps.member(gossip, node, program.config.node_name)
+            raft = self._steps.instrument_raft(raft, node)
+            gossip = self._steps.instrument_gossip(gossip, node, program.config.node_name)
         if self._effects is not None:
-            state = self._effects.state(state, datacenter, node)
+            state = self._effects.wrap_state(state, datacenter, node)
         program.make = partial(
             make,
             raft=raft,
             gossip=gossip,
-            state=partial(_watched(state), self._digested, datacenter, node),
+            state=partial(_instrument_state(state), self._check_digest, datacenter, node),
         )
         self._programs[node] = program
 
     def stopped(self, node: str) -> None:
         """Record that the node's agent has stopped."""
         if self._steps is not None:
-            self._steps.ended(node)
+            self._steps.record_stop(node)
         program = self._programs.pop(node, None)
         if program is not None and program.agent is not None and program.agent.raft is not None:
             server = program.agent.raft.id
             self._nodes[server] = node
-            self._raft[program.config.datacenter].stopped(server)
+            self._raft[program.config.datacenter].record_stop(server)
 
     def observe(self, node: str) -> None:
         """Raise Violated if any invariant has been violated. Call this after each step of an agent."""
@@ -136,14 +136,14 @@ class Watch:
             return frozenset({file})
         program = self._programs.get(node)
         agent = None if program is None else program.agent
-        return kinds_of_batches(data, "" if agent is None else agent.config.node_id) | {"log"}
+        return record_kinds_in(data, "" if agent is None else agent.config.node_id) | {"log"}
 
-    def _digested(self, datacenter: str, node: str, machine: StateMachine) -> None:
+    def _check_digest(self, datacenter: str, node: str, machine: StateMachine) -> None:
         """Check a state machine's digest against those of other servers at the same index."""
-        self._raft[datacenter].state(node, machine.last_applied, machine.digest())
+        self._raft[datacenter].check_state(node, machine.last_applied, machine.digest())
 
 
-def _watched(state: type[StateMachine]) -> Any:
+def _instrument_state(state: type[StateMachine]) -> Any:
     """Return a subclass of `state` that reports itself every `DIGEST_INTERVAL` entries."""
 
     class Watched(state):  # type: ignore[valid-type,misc]
@@ -153,14 +153,14 @@ def _watched(state: type[StateMachine]) -> Any:
 
         def apply(self, index: int, data: bytes) -> Any:
             result = super().apply(index, data)
-            self._compare(index)
+            self._report_if_due(index)
             return result
 
         def advance(self, index: int) -> None:
             super().advance(index)
-            self._compare(index)
+            self._report_if_due(index)
 
-        def _compare(self, index: int) -> None:
+        def _report_if_due(self, index: int) -> None:
             if index % DIGEST_INTERVAL == 0:
                 self._report(self)
 

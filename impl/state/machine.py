@@ -28,7 +28,7 @@ from sortedcontainers import SortedDict
 
 from splitbrain.impl.formats.versions import USE_NEWER, describe_newer, read_version
 from splitbrain.impl.state.errors import GarbledCommand, GarbledSnapshot, IndexOutOfOrder
-from splitbrain.impl.state.requests import AnyCommand, LongCommand, decoder_of, head_of
+from splitbrain.impl.state.requests import AnyCommand, LongCommand, decoder_of, encoded_prefix
 from splitbrain.impl.state.store import Schema, Store
 
 SNAPSHOT_VERSION = 2
@@ -38,7 +38,7 @@ ROWS_PER_CHUNK = 256
 _LENGTH = struct.Struct("<I")
 
 
-class _Content(msgspec.Struct, frozen=True):
+class _TableSummary(msgspec.Struct, frozen=True):
     """A snapshot header's description of one table: its name, row count and index."""
 
     name: str
@@ -51,7 +51,7 @@ class _Header(msgspec.Struct, frozen=True):
 
     version: int
     last_applied: int
-    tables: tuple[_Content, ...] = ()
+    tables: tuple[_TableSummary, ...] = ()
 
 
 class _Header1(msgspec.Struct, frozen=True):
@@ -64,8 +64,8 @@ class _Header1(msgspec.Struct, frozen=True):
 
     def migrate(self) -> _Header:
         # Version 1 has one index for both tables. No query reads the index of the tombstones' table.
-        pairs = _Content("pairs", self.pairs, self.table_index)
-        tombstones = _Content("tombstones", self.tombstones, self.table_index)
+        pairs = _TableSummary("pairs", self.pairs, self.table_index)
+        tombstones = _TableSummary("tombstones", self.tombstones, self.table_index)
         return _Header(SNAPSHOT_VERSION, self.last_applied, (pairs, tombstones))
 
 
@@ -87,12 +87,12 @@ class View:
 
     def pieces(self) -> Iterator[bytes]:
         """Yield the encoded snapshot in chunks, so that the caller can do other work in between."""
-        contents = tuple(_Content(name, len(rows), index) for name, index, rows in self._tables)
+        contents = tuple(_TableSummary(name, len(rows), index) for name, index, rows in self._tables)
         encoder = msgspec.msgpack.Encoder()
-        yield _framed(encoder.encode(_Header(SNAPSHOT_VERSION, self.last_applied, contents)))
+        yield _add_length_prefix(encoder.encode(_Header(SNAPSHOT_VERSION, self.last_applied, contents)))
         for _, _, rows in self._tables:
             for start in range(0, len(rows), ROWS_PER_CHUNK):
-                yield _framed(encoder.encode(rows[start : start + ROWS_PER_CHUNK]))
+                yield _add_length_prefix(encoder.encode(rows[start : start + ROWS_PER_CHUNK]))
 
 
 class StateMachine:
@@ -102,7 +102,7 @@ class StateMachine:
         self.store = Store(schemas)
         self.last_applied = 0
         self._decoder = decoder_of(commands)
-        self._long = tuple(head_of(kind) for kind in commands if issubclass(kind, LongCommand))
+        self._long = tuple(encoded_prefix(kind) for kind in commands if issubclass(kind, LongCommand))
 
     def decode(self, data: bytes) -> AnyCommand:
         """Decode the command in a log entry. Raises msgspec.MsgspecError."""
@@ -212,12 +212,12 @@ def read_snapshot(schemas: Sequence[Schema[Any]], data: bytes) -> tuple[int, Ite
 
     Each table starts with a chunk that has no rows. The call and the iterator may raise GarbledSnapshot.
     """
-    messages = _split(data)
+    messages = _split_messages(data)
     first = next(messages, None)
     if first is None:
         raise GarbledSnapshot("it is empty")
     header = _read_header(first)
-    return header.last_applied, _chunks(schemas, header, messages, len(data))
+    return header.last_applied, _read_chunks(schemas, header, messages, len(data))
 
 
 def _read_header(message: memoryview) -> _Header:
@@ -235,7 +235,7 @@ def _read_header(message: memoryview) -> _Header:
         raise GarbledSnapshot(str(error)) from None
 
 
-def _chunks(
+def _read_chunks(
     schemas: Sequence[Schema[Any]], header: _Header, messages: Iterator[memoryview], size: int
 ) -> Iterator[Chunk]:
     kinds: dict[str, Any] = {schema.name: types.GenericAlias(list, schema.row) for schema in schemas}
@@ -261,11 +261,11 @@ def _chunks(
         raise GarbledSnapshot("something follows the last table")
 
 
-def _framed(message: bytes) -> bytes:
+def _add_length_prefix(message: bytes) -> bytes:
     return _LENGTH.pack(len(message)) + message
 
 
-def _split(data: bytes) -> Iterator[memoryview]:
+def _split_messages(data: bytes) -> Iterator[memoryview]:
     offset = 0
     while offset < len(data):
         if offset + _LENGTH.size > len(data):

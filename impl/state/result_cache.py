@@ -14,19 +14,19 @@ class Remembered:
     def __init__(self, size: int) -> None:
         """Create a cache that holds up to `size` results."""
         self._size = size
-        self._known: dict[object, tuple[object, Any]] = {}
+        self._entries: dict[object, tuple[object, Any]] = {}
         """The (version, result) pair of each query, least recently used first."""
 
-    def get(self, question: object, version: object, make: Callable[[], Answer]) -> Answer:
+    def get(self, query: object, version: object, make: Callable[[], Answer]) -> Answer:
         """Return the result cached for this query and version, or call `make`. Do not modify the result."""
-        known = self._known.pop(question, None)
-        if known is None or known[0] != version:
-            known = version, make()
-        self._known[question] = known
-        if len(self._known) > self._size:
-            del self._known[next(iter(self._known))]
-        answer: Answer = known[1]
+        entry = self._entries.pop(query, None)
+        if entry is None or entry[0] != version:
+            entry = version, make()
+        self._entries[query] = entry
+        if len(self._entries) > self._size:
+            del self._entries[next(iter(self._entries))]
+        answer: Answer = entry[1]
         return answer
 
     def clear(self) -> None:
-        self._known.clear()
+        self._entries.clear()

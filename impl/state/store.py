@@ -26,11 +26,11 @@ from splitbrain.impl.state.watches import Watch, Watches
 Row = TypeVar("Row")
 Answer = TypeVar("Answer")
 
-REMEMBERED_MAX = 1000
+RESULT_CACHE_SIZE = 1000
 """The capacity of the result cache, which should cover all frequently queried services."""
 
 
-FORGOTTEN_AT_ONCE = 4096
+ROWS_FREED_PER_STEP = 4096
 """The number of replaced rows to free in one step, which takes about a millisecond."""
 
 
@@ -81,29 +81,33 @@ class Table(Generic[Row]):
 
     def get(self, key: str) -> Row | None:
         if self._store.seen is not None:
-            self._note(self.watches.on_key, key)
+            self._record_read(self.watches.on_key, key)
         row: Row | None = self._rows.get(key)
         return row
 
     def under(self, prefix: str) -> list[Row]:
         """Return the rows whose keys begin with `prefix`, sorted by key."""
         if self._store.seen is not None:
-            self._note(self.watches.on_prefix, prefix)
+            self._record_read(self.watches.on_prefix, prefix)
         return list(map(self._rows.__getitem__, self._keys_under(prefix)))
 
     def keys(self) -> list[str]:
         """Return all keys, sorted. For a large table this is much faster than reading the rows."""
         if self._store.seen is not None:
-            self._note(self.watches.on_prefix, "")
+            self._record_read(self.watches.on_prefix, "")
         return list(self._rows)
 
-    def _note(self, register: Callable[[str, Callable[[], None]], Watch], name: str) -> None:
+    def _record_read(self, register: Callable[[str, Callable[[], None]], Watch], name: str) -> None:
         if self._store.seen is not None and self.schema.watched:
             self._store.seen.append((register, name))
 
     def _keys_under(self, prefix: str) -> Iterable[str]:
         keys: Iterable[str] = self._rows
-        return self._rows.irange(prefix, _behind(prefix), inclusive=(True, False)) if prefix else keys
+        return (
+            self._rows.irange(prefix, _prefix_upper_bound(prefix), inclusive=(True, False))
+            if prefix
+            else keys
+        )
 
     # Changes
 
@@ -164,7 +168,7 @@ class Store:
         """The undo log since `begin`, as (table, key, old row), oldest first; None outside a transaction."""
         self.seen: list[Registration] | None = None
         """The reads of the query that `look` is running; None at other times."""
-        self.remembered = Remembered(REMEMBERED_MAX)
+        self.remembered = Remembered(RESULT_CACHE_SIZE)
         """The cache of query results. A result's version is the index of the latest change that it depends
         on."""
         self.prepared: Any = None
@@ -231,7 +235,7 @@ class Store:
         while self.outdated:
             rows = self.outdated.pop()
             while rows:
-                for _ in range(min(len(rows), FORGOTTEN_AT_ONCE)):
+                for _ in range(min(len(rows), ROWS_FREED_PER_STEP)):
                     dict.popitem(rows)  # Bypass SortedDict, which would maintain its order.
                 yield
 
@@ -247,7 +251,7 @@ class Store:
             table.watches.touch_all()
 
 
-def _behind(prefix: str) -> str | None:
+def _prefix_upper_bound(prefix: str) -> str | None:
     """Return the smallest string above all strings that begin with `prefix`, or None if there is none."""
     for end in range(len(prefix), 0, -1):
         if prefix[end - 1] != "\U0010ffff":

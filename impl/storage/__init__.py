@@ -11,7 +11,7 @@ Rules
 """
 
 from splitbrain.impl.storage.errors import Corrupt, DiskFailed, StorageError, UnknownVersion
-from splitbrain.impl.storage.format import Cut
+from splitbrain.impl.storage.format import TornTail
 from splitbrain.impl.storage.storage import Storage
 
-__all__ = ["Corrupt", "Cut", "DiskFailed", "Storage", "StorageError", "UnknownVersion"]
+__all__ = ["Corrupt", "DiskFailed", "Storage", "StorageError", "TornTail", "UnknownVersion"]

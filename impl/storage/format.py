@@ -89,7 +89,7 @@ class SnapshotDescription(msgspec.Struct, frozen=True, array_like=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Cut:
+class TornTail:
     """The location of a torn tail that was truncated. Its data had never been reported as durable."""
 
     file: str
@@ -115,11 +115,11 @@ class Segment(NamedTuple):
     """The number that the batch after the last one will have."""
     size: int
     """The offset at which the last complete batch ends."""
-    cut: Cut | None
+    cut: TornTail | None
 
 
 def encode_segment_header(header: SegmentHeader) -> bytes:
-    return _checksummed(_SEGMENT_HEADER.pack(SEGMENT_MAGIC, VERSION, *header))
+    return _append_checksum(_SEGMENT_HEADER.pack(SEGMENT_MAGIC, VERSION, *header))
 
 
 def decode_segment_header(file: str, data: bytes, number: int) -> SegmentHeader:
@@ -134,7 +134,7 @@ def decode_segment_header(file: str, data: bytes, number: int) -> SegmentHeader:
 def encode_batch(batch: Batch, segment: int, number: int) -> bytes:
     payload = msgspec.msgpack.encode(batch)
     header = _BATCH_HEADER.pack(BATCH_MAGIC, len(payload), segment, number, zlib.crc32(payload))
-    return b"".join((_checksummed(header), payload, BATCH_END))
+    return b"".join((_append_checksum(header), payload, BATCH_END))
 
 
 def decode_segment(file: str, data: bytes, header: SegmentHeader, newest: bool) -> Segment:
@@ -146,9 +146,13 @@ def decode_segment(file: str, data: bytes, header: SegmentHeader, newest: bool) 
         length = _decode_batch_header(file, data, offset, header.number, due)
         end = offset + BATCH_HEADER_BYTES + (length or 0) + len(BATCH_END)
         payload = data[offset + BATCH_HEADER_BYTES : end - len(BATCH_END)]
-        if length is None or data[end - 1 : end] != BATCH_END or not _payload_is_good(data, offset, payload):
+        if (
+            length is None
+            or data[end - 1 : end] != BATCH_END
+            or not _is_payload_intact(data, offset, payload)
+        ):
             if newest and _is_torn(data, offset, None if length is None else end, header.number, due):
-                return Segment(batches, due, offset, Cut(file, offset, len(data) - offset))
+                return Segment(batches, due, offset, TornTail(file, offset, len(data) - offset))
             raise Corrupt(file, offset, f"batch {due} is damaged" + ("" if newest else " or cut short"))
         try:
             batches.append((offset, msgspec.msgpack.decode(payload, type=Batch)))
@@ -165,7 +169,7 @@ def encode_snapshot(snapshot: Snapshot) -> bytes:
     )
     checksum = zlib.crc32(snapshot.data, zlib.crc32(description))
     header = _SNAPSHOT_HEADER.pack(SNAPSHOT_MAGIC, VERSION, len(description), len(snapshot.data), checksum)
-    return b"".join((_checksummed(header), description, snapshot.data))
+    return b"".join((_append_checksum(header), description, snapshot.data))
 
 
 def decode_snapshot(file: str, content: bytes) -> Snapshot:
@@ -187,7 +191,7 @@ def decode_snapshot(file: str, content: bytes) -> Snapshot:
     return Snapshot(description.index, description.term, description.configuration, content[data_offset:])
 
 
-def kinds_of_batches(data: bytes, server: str) -> frozenset[str]:
+def record_kinds_in(data: bytes, server: str) -> frozenset[str]:
     """Return which of "term", "vote", "entries" and "restart" occur in the encoded batches.
 
     `data` may start with a segment header. A vote of `server` for itself counts as "term", not as "vote".
@@ -210,7 +214,7 @@ def kinds_of_batches(data: bytes, server: str) -> frozenset[str]:
     return frozenset(kinds)
 
 
-def _checksummed(header: bytes) -> bytes:
+def _append_checksum(header: bytes) -> bytes:
     return header + _CHECKSUM.pack(zlib.crc32(header))
 
 
@@ -248,7 +252,7 @@ def _decode_batch_header(file: str, data: bytes, offset: int, segment: int, due:
     return int(length)
 
 
-def _payload_is_good(data: bytes, offset: int, payload: bytes) -> bool:
+def _is_payload_intact(data: bytes, offset: int, payload: bytes) -> bool:
     checksum = _BATCH_HEADER.unpack_from(data, offset)[-1]
     return zlib.crc32(payload) == int(checksum)
 
@@ -261,7 +265,7 @@ def _is_torn(data: bytes, offset: int, end: int | None, segment: int, due: int) 
     if end is None:
         if len(data) - offset < BATCH_HEADER_BYTES:
             return True
-        if _another_batch_follows(data, offset, segment, due):
+        if _has_later_batch(data, offset, segment, due):
             return False
         end = len(data)
     elif len(data) != end:
@@ -274,7 +278,7 @@ def _is_torn(data: bytes, offset: int, end: int | None, segment: int, due: int) 
     return False
 
 
-def _another_batch_follows(data: bytes, offset: int, segment: int, due: int) -> bool:
+def _has_later_batch(data: bytes, offset: int, segment: int, due: int) -> bool:
     while (offset := data.find(BATCH_MAGIC, offset + 1)) >= 0:
         if _matches_checksum(data, offset, BATCH_HEADER_BYTES):
             _, _, found_segment, found, _ = _BATCH_HEADER.unpack_from(data, offset)

@@ -17,7 +17,7 @@ from splitbrain.impl.raft import Entry, HardState, Restored, Snapshot
 from splitbrain.impl.storage.errors import Corrupt, DiskFailed
 from splitbrain.impl.storage.format import (
     Batch,
-    Cut,
+    TornTail,
     decode_segment,
     decode_segment_header,
     decode_snapshot,
@@ -53,7 +53,7 @@ class LogTerms:
         self._first_indexes: list[int] = []
         self._terms: list[int] = []
 
-    def at(self, index: int) -> int | None:
+    def term_at(self, index: int) -> int | None:
         """Return the term of the entry at `index`, or None if it is unknown."""
         run = bisect.bisect_right(self._first_indexes, index) - 1
         return self._terms[run] if run >= 0 and index <= self.last_index else None
@@ -76,7 +76,7 @@ class LogTerms:
 
 
 @dataclass(slots=True)
-class Found:
+class ReplayResult:
     """The result of `replay`: the restored state, and the repairs that `Storage.open` must make."""
 
     restored: Restored
@@ -90,7 +90,7 @@ class Found:
     """The snapshot's (index, term) if the log conflicts with it and must be discarded."""
     leftovers: list[int]
     """The numbers of the segments to remove."""
-    cut: Cut | None
+    cut: TornTail | None
 
 
 @dataclass(slots=True)
@@ -123,22 +123,22 @@ class _Log:
         return self.restart[0] if self.restart else None
 
 
-def replay(disk: Disk, trailing_entries: int) -> Found:
+def replay(disk: Disk, trailing_entries: int) -> ReplayResult:
     """Read and validate the snapshot and all log segments. Raises Corrupt or DiskFailed."""
-    names = _names(disk)
+    names = _list_files(disk)
     snapshot = decode_snapshot(SNAPSHOT_FILE, _read(disk, SNAPSHOT_FILE)) if SNAPSHOT_FILE in names else None
     numbers = [int(match[1], 16) for name in names if (match := _SEGMENT_FILE.fullmatch(name))]
     if not numbers:
         if snapshot is not None:
             raise Corrupt(SNAPSHOT_FILE, 0, "there is a snapshot, but the log with term and vote is gone")
-        return Found(Restored(), LogTerms(), [], 1, b"", None, [], None)
+        return ReplayResult(Restored(), LogTerms(), [], 1, b"", None, [], None)
 
     newest_data = _read(disk, segment_file(numbers[-1]))
     oldest = decode_segment_header(segment_file(numbers[-1]), newest_data, numbers[-1]).oldest
     log = _Log()
     segments: list[SegmentInUse] = []
     next_batch: int | None = None
-    cut: Cut | None = None
+    cut: TornTail | None = None
     for number in range(oldest, numbers[-1] + 1):
         file = segment_file(number)
         if number not in numbers:
@@ -162,7 +162,7 @@ def replay(disk: Disk, trailing_entries: int) -> Found:
     if snapshot is not None:
         kept_from_index = snapshot.index - trailing_entries + 1
         log.entries = [entry for entry in log.entries if entry.index >= kept_from_index]
-    return Found(
+    return ReplayResult(
         restored=Restored(log.hard_state, snapshot, log.entries),
         terms=terms,
         segments=segments,
@@ -186,13 +186,13 @@ def _reconcile(log: _Log, snapshot: Snapshot | None) -> tuple[LogTerms, tuple[in
         terms.restart(index, snapshot.term)
     for entry in log.entries:
         terms.append(entry.index, entry.term)
-    if snapshot is not None and terms.at(index) != snapshot.term:
+    if snapshot is not None and terms.term_at(index) != snapshot.term:
         terms.restart(index, snapshot.term)
         return terms, (index, snapshot.term)
     return terms, None
 
 
-def _names(disk: Disk) -> list[str]:
+def _list_files(disk: Disk) -> list[str]:
     try:
         return disk.names()
     except OSError as error:

@@ -36,13 +36,13 @@ from splitbrain.impl.raft import Entry, HardState, Restored, Snapshot
 from splitbrain.impl.storage.errors import DiskFailed
 from splitbrain.impl.storage.format import (
     Batch,
-    Cut,
     SegmentHeader,
+    TornTail,
     encode_batch,
     encode_segment_header,
     encode_snapshot,
 )
-from splitbrain.impl.storage.replay import SNAPSHOT_FILE, Found, SegmentInUse, replay, segment_file
+from splitbrain.impl.storage.replay import SNAPSHOT_FILE, ReplayResult, SegmentInUse, replay, segment_file
 
 TRAILING_ENTRIES = 10240
 """Entries kept before a snapshot. (hashicorp/raft, config.go, TrailingLogs.)"""
@@ -60,10 +60,10 @@ class Storage:
     effect, because the disk's content is then unknown.
     """
 
-    cut: Cut | None
+    cut: TornTail | None
     """The torn tail that `open` truncated, if any. Report it to the operator."""
 
-    def __init__(self, disk: Disk, found: Found, trailing_entries: int, segment_bytes: int) -> None:
+    def __init__(self, disk: Disk, found: ReplayResult, trailing_entries: int, segment_bytes: int) -> None:
         """Initialize the storage from a replay. Callers use `open` instead."""
         self.cut = found.cut
         self._disk = disk
@@ -76,7 +76,7 @@ class Storage:
         self._snapshot_index = found.restored.snapshot.index if found.restored.snapshot else 0
         self._pending_hard_state = False
         self._pending_entries: list[Entry] = []
-        self._gives_up_log = False
+        self._is_discarding_log = False
         self._writing = asyncio.Lock()
         self._installing = asyncio.Lock()
         self._failure: DiskFailed | None = None
@@ -113,8 +113,8 @@ class Storage:
         ValueError for a gap, for an entry that a snapshot covers, and for any entry while `install` is
         discarding the log.
         """
-        self._check()
-        self._check_fit(entries)
+        self._check_not_failed()
+        self._check_contiguous(entries)
         if hard_state is not None:
             self._hard_state = hard_state
             self._pending_hard_state = True
@@ -135,30 +135,30 @@ class Storage:
         is done. A snapshot that is not newer than the current one is ignored.
         """
         async with self._installing:
-            self._check()
+            self._check_not_failed()
             if snapshot.index <= self._snapshot_index:
                 return
-            self._gives_up_log = self._terms.at(snapshot.index) != snapshot.term
+            self._is_discarding_log = self._terms.term_at(snapshot.index) != snapshot.term
             await self.sync()
             await self._replace(SNAPSHOT_FILE, encode_snapshot(snapshot))
             self._snapshot_index = snapshot.index
             async with self._writing:
-                await self._drop_covered(snapshot)
+                await self._drop_covered_segments(snapshot)
 
-    async def _drop_covered(self, snapshot: Snapshot) -> None:
+    async def _drop_covered_segments(self, snapshot: Snapshot) -> None:
         restart = None
         kept_after_index = snapshot.index - self._trailing_entries
         kept = list(itertools.dropwhile(lambda s: s.last_index <= kept_after_index, self._segments))
-        if self._gives_up_log:
+        if self._is_discarding_log:
             restart, kept = (snapshot.index, snapshot.term), []
             self._terms.restart(*restart)
         dropped = self._segments[: len(self._segments) - len(kept)]
         await self._begin_segment(kept, restart)
-        self._gives_up_log = False
+        self._is_discarding_log = False
         self._remove([segment.number for segment in dropped])
 
     async def _write_pending(self) -> None:
-        self._check()
+        self._check_not_failed()
         if not self._pending_hard_state and not self._pending_entries:
             return
         newest = self._segments[-1]
@@ -168,7 +168,7 @@ class Storage:
         batch = Batch(self._hard_state if self._pending_hard_state else None, None, self._take_pending())
         data = encode_batch(batch, newest.number, self._next_batch)
         file = segment_file(newest.number)
-        with self._failing(file):
+        with self._fail_on_error(file):
             self._disk.append(file, data)
             await self._disk.sync(file)
         self._next_batch += 1
@@ -192,22 +192,22 @@ class Storage:
         return entries
 
     async def _replace(self, file: str, data: bytes) -> None:
-        with self._failing(file):
+        with self._fail_on_error(file):
             await self._disk.replace(file, data)
 
     def _remove(self, segments: Sequence[int]) -> None:
         for number in segments:
-            with self._failing(segment_file(number)):
+            with self._fail_on_error(segment_file(number)):
                 self._disk.remove(segment_file(number))
 
-    def _check(self) -> None:
+    def _check_not_failed(self) -> None:
         if self._failure is not None:
             raise DiskFailed(self._failure.file, self._failure.errno, f"{self._failure.why} (earlier)")
 
-    def _check_fit(self, entries: Sequence[Entry]) -> None:
+    def _check_contiguous(self, entries: Sequence[Entry]) -> None:
         if not entries:
             return
-        if self._gives_up_log:
+        if self._is_discarding_log:
             raise ValueError("no entry can be appended while the log is being given up for a snapshot")
         if not self._snapshot_index < entries[0].index <= self._terms.last_index + 1:
             raise ValueError(
@@ -219,7 +219,7 @@ class Storage:
                 raise ValueError(f"entry {after.index} comes after entry {before.index}")
 
     @contextlib.contextmanager
-    def _failing(self, file: str) -> Iterator[None]:
+    def _fail_on_error(self, file: str) -> Iterator[None]:
         """Mark the storage as failed if any exception interrupts the enclosed disk operation."""
         try:
             yield

@@ -35,7 +35,7 @@ def set_up(config: LogConfig) -> None:
 
         handlers.append(SysLogHandler("/dev/log", config.syslog))
     for handler in handlers:
-        handler.setFormatter(AsJson() if config.as_json else Lines())
+        handler.setFormatter(JsonFormatter() if config.as_json else TextFormatter())
         handler.addFilter(Throttle())
     logging.basicConfig(handlers=handlers)
     logging.getLogger("asyncio").setLevel(logging.WARNING)
@@ -68,40 +68,40 @@ class Throttle(logging.Filter):
         return self._counts[record.msg] <= self.LINES
 
 
-class Lines(logging.Formatter):
+class TextFormatter(logging.Formatter):
     """A formatter for human-readable log lines."""
 
     def format(self, record: logging.LogRecord) -> str:
-        text = _message(record).translate(_UNPRINTABLE)
-        line = f"{_time(record)} {f'[{_level(record)}]':<7} {record.name}: {text}"
+        text = _format_message(record).translate(_UNPRINTABLE)
+        line = f"{_format_time(record)} {f'[{_level_name(record)}]':<7} {record.name}: {text}"
         return f"{line}\n{self.formatException(record.exc_info)}" if record.exc_info else line
 
 
-class AsJson(logging.Formatter):
+class JsonFormatter(logging.Formatter):
     """A formatter that writes one JSON object per line."""
 
     def format(self, record: logging.LogRecord) -> str:
-        said = {
-            "@level": _level(record).lower(),
-            "@message": _message(record),
+        fields = {
+            "@level": _level_name(record).lower(),
+            "@message": _format_message(record),
             "@module": record.name,
-            "@timestamp": _time(record),
+            "@timestamp": _format_time(record),
         }
         if record.exc_info:
-            said["stacktrace"] = self.formatException(record.exc_info)
-        return json.dumps(said, separators=(",", ":"))
+            fields["stacktrace"] = self.formatException(record.exc_info)
+        return json.dumps(fields, separators=(",", ":"))
 
 
-def _message(record: logging.LogRecord) -> str:
+def _format_message(record: logging.LogRecord) -> str:
     return record.getMessage() + getattr(record, "note", "")
 
 
-def _time(record: logging.LogRecord) -> str:
+def _format_time(record: logging.LogRecord) -> str:
     at = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(record.created))
     return f"{at}.{int(record.msecs):03d}Z"
 
 
-def _level(record: logging.LogRecord) -> str:
+def _level_name(record: logging.LogRecord) -> str:
     return _LEVEL_NAMES.get(record.levelname, record.levelname)
 
 
@@ -121,7 +121,7 @@ class RotatingFile(logging.Handler):
         self._config = config
         self._now_ns = now_ns
         self._directory.mkdir(parents=True, exist_ok=True)
-        self._file = self._begin()
+        self._file = self._open_new_file()
 
     def emit(self, record: logging.LogRecord) -> None:
         line = f"{self.format(record)}\n"
@@ -130,7 +130,7 @@ class RotatingFile(logging.Handler):
             try:
                 self._file.close()
                 self._remove_old()
-                self._file = self._begin()
+                self._file = self._open_new_file()
             except OSError:  # This error cannot be written to the log.
                 self.handleError(record)
                 return
@@ -145,7 +145,7 @@ class RotatingFile(logging.Handler):
         self._file.close()
         super().close()
 
-    def _begin(self) -> TextIO:
+    def _open_new_file(self) -> TextIO:
         self._begun_ns, self._written = self._now_ns(), 0
         path = self._directory / f"{self._stem}-{self._begun_ns}{self._suffix}"
         path.touch(0o640)

@@ -19,7 +19,7 @@ LINES_MAX = 512
 count."""
 
 
-class Follower(logging.Handler):
+class Subscriber(logging.Handler):
     """A log handler that buffers lines for one monitor client."""
 
     def __init__(self, level: int, formatter: logging.Formatter | None) -> None:
@@ -45,7 +45,7 @@ class Follower(logging.Handler):
         return "".join(f"{line}\n" for line in lines)
 
 
-class _Followers:
+class _Subscribers:
     """The set of monitor clients.
 
     It lowers the root logger's level to that of the most verbose client, and keeps the other handlers at the
@@ -53,49 +53,51 @@ class _Followers:
     """
 
     def __init__(self) -> None:
-        self._all: list[Follower] = []
-        self._shown = logging.NOTSET
+        self._all: list[Subscriber] = []
+        self._configured_level = logging.NOTSET
         """The configured log level, which the other handlers keep."""
-        self._let_through = logging.NOTSET
+        self._root_level = logging.NOTSET
 
-    def add(self, follower: Follower) -> None:
-        self._look()
-        self._all.append(follower)
-        logging.getLogger().addHandler(follower)
+    def add(self, subscriber: Subscriber) -> None:
+        self._refresh_configured_level()
+        self._all.append(subscriber)
+        logging.getLogger().addHandler(subscriber)
         self._set_levels()
 
-    def remove(self, follower: Follower) -> None:
-        self._look()
-        self._all.remove(follower)
-        logging.getLogger().removeHandler(follower)
+    def remove(self, subscriber: Subscriber) -> None:
+        self._refresh_configured_level()
+        self._all.remove(subscriber)
+        logging.getLogger().removeHandler(subscriber)
         self._set_levels()
 
-    def _look(self) -> None:
+    def _refresh_configured_level(self) -> None:
         """Record the root logger's level as the configured one if other code has changed it."""
         level = logging.getLogger().level
-        if not self._all or level != self._let_through:
-            self._shown = level
+        if not self._all or level != self._root_level:
+            self._configured_level = level
 
     def _set_levels(self) -> None:
         root = logging.getLogger()
         for handler in root.handlers:
-            if not isinstance(handler, Follower):
-                handler.setLevel(self._shown if self._all else logging.NOTSET)
-        self._let_through = min((self._shown, *(follower.level for follower in self._all)))
-        root.setLevel(self._let_through)
+            if not isinstance(handler, Subscriber):
+                handler.setLevel(self._configured_level if self._all else logging.NOTSET)
+        self._root_level = min((self._configured_level, *(subscriber.level for subscriber in self._all)))
+        root.setLevel(self._root_level)
 
 
-_followers = _Followers()
+_subscribers = _Subscribers()
 
 
 @contextlib.contextmanager
-def following(level: int, as_json: bool) -> Iterator[Follower]:
+def following(level: int, as_json: bool) -> Iterator[Subscriber]:
     """Subscribe to the log records at `level` and above for the duration of the context."""
     handlers = logging.getLogger().handlers
-    formatter = logs.AsJson() if as_json else next((one.formatter for one in handlers if one.formatter), None)
-    follower = Follower(level, formatter)
-    _followers.add(follower)
+    formatter = (
+        logs.JsonFormatter() if as_json else next((one.formatter for one in handlers if one.formatter), None)
+    )
+    subscriber = Subscriber(level, formatter)
+    _subscribers.add(subscriber)
     try:
-        yield follower
+        yield subscriber
     finally:
-        _followers.remove(follower)
+        _subscribers.remove(subscriber)

@@ -26,7 +26,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 COMMON_NAME_MAX = 64
 """X.509's length limit for a common name. Truncation is harmless: only the alternative names are verified."""
 
-CLOCKS_DIFFER = timedelta(minutes=5)
+CLOCK_SKEW = timedelta(minutes=5)
 """How far certificates are backdated, to tolerate clocks that are behind."""
 
 Pair = tuple[bytes, bytes]
@@ -41,10 +41,10 @@ def make_authority(name: str, days: int, domains: Sequence[str] = ()) -> Pair:
     """Create a self-signed CA. If `domains` is not empty, name constraints limit the CA to them."""
     key = ec.generate_private_key(ec.SECP256R1())
     serial = x509.random_serial_number()
-    subject = _name(name or f"Consul Agent CA {serial}")
-    builder = _builder(subject, subject, key.public_key(), serial, days)
+    subject = _make_name(name or f"Consul Agent CA {serial}")
+    builder = _make_builder(subject, subject, key.public_key(), serial, days)
     builder = builder.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
-    builder = builder.add_extension(_usage(signs=True), critical=True)
+    builder = builder.add_extension(_make_key_usage(signs=True), critical=True)
     own = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     builder = builder.add_extension(
         x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(own), critical=False
@@ -52,7 +52,7 @@ def make_authority(name: str, days: int, domains: Sequence[str] = ()) -> Pair:
     if domains:
         permitted = [x509.DNSName(domain) for domain in domains]
         builder = builder.add_extension(x509.NameConstraints(permitted, None), critical=True)
-    return _pair(builder.sign(key, hashes.SHA256()), key)
+    return _encode_pair(builder.sign(key, hashes.SHA256()), key)
 
 
 def make_certificate(
@@ -63,11 +63,13 @@ def make_certificate(
     `both_ways` adds the extended key usages for server and client authentication. Raises NoAuthority, or
     ValueError for an invalid name or address.
     """
-    signer, signer_key = _authority(authority)
+    signer, signer_key = _load_authority(authority)
     key = ec.generate_private_key(ec.SECP256R1())
-    builder = _builder(_name(name), signer.subject, key.public_key(), x509.random_serial_number(), days)
+    builder = _make_builder(
+        _make_name(name), signer.subject, key.public_key(), x509.random_serial_number(), days
+    )
     builder = builder.add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
-    builder = builder.add_extension(_usage(signs=False), critical=True)
+    builder = builder.add_extension(_make_key_usage(signs=False), critical=True)
     builder = builder.add_extension(
         x509.AuthorityKeyIdentifier.from_issuer_public_key(signer_key.public_key()), critical=False
     )
@@ -77,10 +79,10 @@ def make_certificate(
     if both_ways:
         usages = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
-    return _pair(builder.sign(signer_key, hashes.SHA256()), key)
+    return _encode_pair(builder.sign(signer_key, hashes.SHA256()), key)
 
 
-def _authority(
+def _load_authority(
     pair: Pair,
 ) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey]:
     try:
@@ -95,7 +97,7 @@ def _authority(
     return certificate, key
 
 
-def _builder(
+def _make_builder(
     subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, serial: int, days: int
 ) -> x509.CertificateBuilder:
     now = datetime.now(UTC)
@@ -105,17 +107,17 @@ def _builder(
         .issuer_name(issuer)
         .public_key(key)
         .serial_number(serial)
-        .not_valid_before(now - CLOCKS_DIFFER)
+        .not_valid_before(now - CLOCK_SKEW)
         .not_valid_after(now + timedelta(days=days))
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
     )
 
 
-def _name(common: str) -> x509.Name:
+def _make_name(common: str) -> x509.Name:
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common[:COMMON_NAME_MAX])])
 
 
-def _usage(*, signs: bool) -> x509.KeyUsage:
+def _make_key_usage(*, signs: bool) -> x509.KeyUsage:
     return x509.KeyUsage(
         digital_signature=True,
         key_cert_sign=signs,
@@ -129,6 +131,6 @@ def _usage(*, signs: bool) -> x509.KeyUsage:
     )
 
 
-def _pair(certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> Pair:
+def _encode_pair(certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> Pair:
     encoded = key.private_bytes(Encoding.PEM, PrivateFormat.TraditionalOpenSSL, NoEncryption())
     return certificate.public_bytes(Encoding.PEM), encoded

@@ -79,29 +79,33 @@ def read(take: Callable[[str, Any], Any]) -> TlsConfig:
     """Read and validate the TLS settings. `take(key, default)` returns a key's value. Raises BrokenTls."""
     defaults = {one.name: take(f"tls.defaults.{one.name}", None) for one in fields(Door)}
 
-    def door(called: str) -> Door:
+    def read_protocol(section: str) -> Door:
         given = {}
         for name, default in defaults.items():
-            value = take(f"tls.{called}.{name}", default)
+            value = take(f"tls.{section}.{name}", default)
             if value is not None:
                 given[name] = value
         made = Door(**given)
         if made.tls_min_version not in VERSIONS:
-            raise BrokenTls(f"tls.{called}.tls_min_version: {made.tls_min_version!r} is none of {_VERSIONS}")
-        for suite in _suites(made):
+            raise BrokenTls(f"tls.{section}.tls_min_version: {made.tls_min_version!r} is none of {_VERSIONS}")
+        for suite in _cipher_suites(made):
             if suite not in CIPHERS:
-                raise BrokenTls(f"tls.{called}.tls_cipher_suites: {suite!r} is none of {', '.join(CIPHERS)}")
+                raise BrokenTls(f"tls.{section}.tls_cipher_suites: {suite!r} is none of {', '.join(CIPHERS)}")
         return made
 
     by_name = bool(take("tls.internal_rpc.verify_server_hostname", False))
-    return TlsConfig(internal_rpc=door("internal_rpc"), verify_server_hostname=by_name, https=door("https"))
+    return TlsConfig(
+        internal_rpc=read_protocol("internal_rpc"),
+        verify_server_hostname=by_name,
+        https=read_protocol("https"),
+    )
 
 
 _VERSIONS = ", ".join(name for name in VERSIONS if name.startswith("TLS"))
 
 
-def _suites(door: Door) -> list[str]:
-    return [suite.strip() for suite in door.tls_cipher_suites.split(",") if suite.strip()]
+def _cipher_suites(settings: Door) -> list[str]:
+    return [suite.strip() for suite in settings.tls_cipher_suites.split(",") if suite.strip()]
 
 
 # --- Files to contexts
@@ -116,20 +120,20 @@ class Contexts:
         self.rpc_demanded = rpc.verify_incoming
         """Whether incoming RPC connections must use TLS."""
         self.names_demanded = config.verify_server_hostname
-        for called, door in (("internal_rpc", rpc), ("https", https)):
-            if door.verify_incoming and not (door.ca_file or door.ca_path):
+        for section, settings in (("internal_rpc", rpc), ("https", https)):
+            if settings.verify_incoming and not (settings.ca_file or settings.ca_path):
                 raise BrokenTls(
-                    f"tls.{called}.verify_incoming: no CA certificates were provided (ca_file, ca_path)"
+                    f"tls.{section}.verify_incoming: no CA certificates were provided (ca_file, ca_path)"
                 )
-            if door.verify_incoming and not (door.cert_file and door.key_file):
+            if settings.verify_incoming and not (settings.cert_file and settings.key_file):
                 raise BrokenTls(
-                    f"tls.{called}.verify_incoming: needs a certificate, too (cert_file, key_file)"
+                    f"tls.{section}.verify_incoming: needs a certificate, too (cert_file, key_file)"
                 )
-        self.rpc_in = _incoming(rpc, "internal_rpc")
+        self.rpc_in = _make_server_context(rpc, "internal_rpc")
         """The context for incoming RPC connections; None if there is no certificate."""
-        self.expires = None if self.rpc_in is None else _expiry(rpc.cert_file)
+        self.expires = None if self.rpc_in is None else _read_expiry(rpc.cert_file)
         """When the RPC certificate expires, in seconds since the Unix epoch."""
-        self.https = _incoming(https, "https")
+        self.https = _make_server_context(https, "https")
         self.rpc_out: ssl.SSLContext | None = None
         """The context for outgoing RPC connections; None if they do not use TLS."""
         if rpc.verify_outgoing or config.verify_server_hostname:
@@ -137,11 +141,11 @@ class Contexts:
                 raise BrokenTls(
                     "tls.internal_rpc.verify_outgoing: no CA certificates were provided (ca_file, ca_path)"
                 )
-            self.rpc_out = _context(rpc, "internal_rpc", ssl.PROTOCOL_TLS_CLIENT)
+            self.rpc_out = _make_context(rpc, "internal_rpc", ssl.PROTOCOL_TLS_CLIENT)
             self.rpc_out.check_hostname = config.verify_server_hostname
 
 
-def _expiry(cert_file: str) -> float | None:
+def _read_expiry(cert_file: str) -> float | None:
     from cryptography import x509  # slow to import, and most agents have no certificate
 
     try:
@@ -150,53 +154,53 @@ def _expiry(cert_file: str) -> float | None:
         return None
 
 
-def _incoming(door: Door, called: str) -> ssl.SSLContext | None:
-    if not (door.cert_file and door.key_file):
+def _make_server_context(settings: Door, section: str) -> ssl.SSLContext | None:
+    if not (settings.cert_file and settings.key_file):
         return None
-    context = _context(door, called, ssl.PROTOCOL_TLS_SERVER)
-    if door.verify_incoming:
+    context = _make_context(settings, section, ssl.PROTOCOL_TLS_SERVER)
+    if settings.verify_incoming:
         context.verify_mode = ssl.CERT_REQUIRED
     return context
 
 
-def _context(door: Door, called: str, protocol: int) -> ssl.SSLContext:
+def _make_context(settings: Door, section: str, protocol: int) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
-    context.minimum_version = VERSIONS[door.tls_min_version]
+    context.minimum_version = VERSIONS[settings.tls_min_version]
     context.hostname_checks_common_name = False
-    suites = _suites(door)
+    suites = _cipher_suites(settings)
     if suites:
         context.set_ciphers(":".join(CIPHERS[suite] for suite in suites))
-    for path in _authorities(door, called):
+    for path in _list_ca_files(settings, section):
         try:
             context.load_verify_locations(path)
         except OSError as error:  # This includes ssl.SSLError.
-            raise _unreadable(f"tls.{called}.ca_file", path, error) from None
-    if door.cert_file and door.key_file:
+            raise _file_error(f"tls.{section}.ca_file", path, error) from None
+    if settings.cert_file and settings.key_file:
         try:
-            context.load_cert_chain(door.cert_file, door.key_file, password=_no_passphrase)
+            context.load_cert_chain(settings.cert_file, settings.key_file, password=_refuse_passphrase)
         except OSError as error:
-            files = f"{door.cert_file}, {door.key_file}"
-            raise _unreadable(f"tls.{called}.cert_file, key_file", files, error) from None
+            files = f"{settings.cert_file}, {settings.key_file}"
+            raise _file_error(f"tls.{section}.cert_file, key_file", files, error) from None
     return context
 
 
-def _authorities(door: Door, called: str) -> Iterator[str]:
-    if door.ca_file:
-        yield door.ca_file
-    elif door.ca_path:
-        files = sorted(str(path) for path in Path(door.ca_path).rglob("*") if path.is_file())
+def _list_ca_files(settings: Door, section: str) -> Iterator[str]:
+    if settings.ca_file:
+        yield settings.ca_file
+    elif settings.ca_path:
+        files = sorted(str(path) for path in Path(settings.ca_path).rglob("*") if path.is_file())
         if not files:
-            raise BrokenTls(f"tls.{called}.ca_path: there are no files in {door.ca_path}")
+            raise BrokenTls(f"tls.{section}.ca_path: there are no files in {settings.ca_path}")
         yield from files
 
 
-def _unreadable(key: str, files: str, error: OSError) -> BrokenTls:
+def _file_error(key: str, files: str, error: OSError) -> BrokenTls:
     why = (
         (error.reason or "").lower().replace("_", " ") if isinstance(error, ssl.SSLError) else error.strerror
     )
     return BrokenTls(f"{key}: {files}: {why or 'no certificate, or no key of it'}")
 
 
-def _no_passphrase() -> str:
+def _refuse_passphrase() -> str:
     """Refuse an encrypted key, for which OpenSSL would otherwise prompt on the terminal."""
     raise BrokenTls("tls: a key with a passphrase cannot be used")

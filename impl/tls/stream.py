@@ -137,11 +137,11 @@ class TlsProtocol(asyncio.Protocol):
         """Wrap `inner`. A client passes `greeting`, which is sent in plaintext before the handshake."""
         self.opened: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         """A future that completes after the handshake, or fails with an OSError."""
-        self.opened.add_done_callback(_look_at)
+        self.opened.add_done_callback(_retrieve_exception)
         self._inner = inner
         self._session = session
         self._greeting = greeting
-        self._told = False
+        self._is_inner_connected = False
         """Whether the inner protocol's `connection_made` has been called."""
         self._peer = "?"
         self._error: Exception | None = None
@@ -157,14 +157,14 @@ class TlsProtocol(asyncio.Protocol):
         if peer:
             self._peer = f"{peer[0]}:{peer[1]}"
         if self._greeting is None:
-            self._tell()
+            self._connect_inner()
         else:
             beneath.write(self._greeting)
             self._session.receive(b"")
             self._transport.flush()
 
-    def _tell(self) -> None:
-        self._told = True
+    def _connect_inner(self) -> None:
+        self._is_inner_connected = True
         self._inner.connection_made(self._transport)
 
     def data_received(self, data: bytes) -> None:
@@ -178,8 +178,8 @@ class TlsProtocol(asyncio.Protocol):
             return
         self._transport.flush()
         if self._session.is_open and not self.opened.done():
-            if not self._told:
-                self._tell()
+            if not self._is_inner_connected:
+                self._connect_inner()
             self.opened.set_result(None)
         if text:
             self._inner.data_received(text)
@@ -187,11 +187,11 @@ class TlsProtocol(asyncio.Protocol):
             self._transport.close()
 
     def pause_writing(self) -> None:
-        if self._told:
+        if self._is_inner_connected:
             self._inner.pause_writing()
 
     def resume_writing(self) -> None:
-        if self._told:
+        if self._is_inner_connected:
             self._inner.resume_writing()
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -199,7 +199,7 @@ class TlsProtocol(asyncio.Protocol):
             self.opened.set_exception(
                 self._error or exc or ConnectionResetError("closed in the TLS handshake")
             )
-        if self._told:
+        if self._is_inner_connected:
             self._inner.connection_lost(exc or self._error)
 
 
@@ -210,7 +210,7 @@ def explain(error: ssl.SSLError | ssl.CertificateError) -> str:
     return f"TLS: {(getattr(error, 'reason', None) or str(error)).lower().replace('_', ' ')}"
 
 
-def _look_at(opened: asyncio.Future[None]) -> None:
+def _retrieve_exception(opened: asyncio.Future[None]) -> None:
     """Retrieve the future's exception, so that asyncio does not log it if the future is never awaited."""
     if not opened.cancelled():
         opened.exception()

@@ -7,7 +7,7 @@ import logging
 from pathlib import Path
 
 from splitbrain.impl.config import LogConfig
-from splitbrain.impl.telemetry.logs import AsJson, Lines, RotatingFile, Throttle
+from splitbrain.impl.telemetry.logs import JsonFormatter, RotatingFile, TextFormatter, Throttle
 
 
 def record(text: str) -> logging.LogRecord:
@@ -17,12 +17,12 @@ def record(text: str) -> logging.LogRecord:
 
 
 def test_a_line_stays_one_whatever_others_have_put_into_it() -> None:
-    line = Lines().format(record("joined by \x1b[31mx\n2026-01-01 forged"))
+    line = TextFormatter().format(record("joined by \x1b[31mx\n2026-01-01 forged"))
     assert line == "2025-11-24T16:00:00.250Z [WARN]  agent.raft: joined by \\x1b[31mx\n  2026-01-01 forged"
 
 
 def test_programs_get_an_object_a_line() -> None:
-    assert json.loads(AsJson().format(record("a\nb"))) == {
+    assert json.loads(JsonFormatter().format(record("a\nb"))) == {
         "@level": "warn",
         "@message": "a\nb",
         "@module": "agent.raft",
@@ -47,7 +47,7 @@ def test_a_flood_of_one_warning_is_cut_short_and_hides_no_other() -> None:
     throttle = Throttle()
     logged = list(filter(throttle.filter, [record("refused") for _ in range(1000)]))
     assert len(logged) == Throttle.LINES
-    assert "more such warnings are not logged" in Lines().format(logged[-1])
+    assert "more such warnings are not logged" in TextFormatter().format(logged[-1])
     assert throttle.filter(record("another"))
     later = record("refused")
     later.created += Throttle.SECONDS

@@ -28,11 +28,11 @@ Use
     invariants = GossipInvariants()
     core = invariants.watching(Gossip)(name, address, tags, config, random, now_ns)
 
-The class that `watching` returns reports its state at every `take`. To report manually instead:
+The class that `instrument` returns reports its state at every `take`. To report manually instead:
 
-    invariants.started(core)               an agent started or restarted
+    invariants.record_start(core)               an agent started or restarted
     invariants.observe(core, effects)      its core handled an input and returned these effects
-    invariants.sweep(core)                 optional, at any time: check its whole member list
+    invariants.check_all_members(core)                 optional, at any time: check its whole member list
 
 Each call may raise PropertyViolated, which names the invariant, the observer and the member. A shell might
 catch that exception with its other errors, so the first one is also stored in `violation`.
@@ -40,8 +40,8 @@ catch that exception with its other errors, so the first one is also stored in `
 Cost
 ----
 Every observation costs a comparison, and O(1) for each MemberChanged, probe and accusation. Some changes have
-no effect to observe, such as a higher incarnation of a member that is already suspect. `sweep` finds those
-too, in O(members). Memory is O(agents × members).
+no effect to observe, such as a higher incarnation of a member that is already suspect. `check_all_members`
+finds those too, in O(members). Memory is O(agents × members).
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ class PropertyViolated(AssertionError):
 
 
 @dataclass(slots=True, eq=False)
-class _Belief:
+class _MemberView:
     """The last state that an agent reported for a member."""
 
     status: str
@@ -88,7 +88,7 @@ class _Belief:
 
 
 @dataclass(slots=True, eq=False)
-class _Probes:
+class _ProbeCounts:
     """The probe counters of one agent since its last start."""
 
     count: int = 0
@@ -107,33 +107,33 @@ class GossipInvariants:
         """Each agent's current incarnation."""
         self._highest: dict[str, int] = {}
         """Each agent's highest incarnation across restarts."""
-        self._beliefs: dict[str, dict[str, _Belief]] = {}
+        self._beliefs: dict[str, dict[str, _MemberView]] = {}
         """The last reported member states, by observer and then by member."""
-        self._probes: dict[str, _Probes] = {}
+        self._probes: dict[str, _ProbeCounts] = {}
         self._suspicions: dict[tuple[str, str], tuple[Suspicion, int]] = {}
         """For each (observer, suspect), the suspicion and the pool size when it began."""
 
-    def watching(self, core: type[Core]) -> type[Core]:
+    def instrument(self, core: type[Core]) -> type[Core]:
         """Return a subclass of `core` that reports to this checker."""
-        return cast(type[Core], type(core.__name__, (Watched, core), {"_invariants": self}))
+        return cast(type[Core], type(core.__name__, (WatchedGossip, core), {"_invariants": self}))
 
-    def started(self, core: Gossip) -> None:
+    def record_start(self, core: Gossip) -> None:
         """Record that an agent has started with an empty member list."""
         self._own[core.name] = core.incarnation
         self._highest[core.name] = max(self._highest.get(core.name, 0), core.incarnation)
         self._beliefs[core.name] = {}
-        self._probes[core.name] = _Probes()
+        self._probes[core.name] = _ProbeCounts()
 
     def observe(self, core: Gossip, effects: Sequence[Effect]) -> None:
         """Check an agent's incarnation and the member changes in its `effects`."""
         if core.incarnation != self._own[core.name]:
-            self._observe_own(core)
+            self._observe_own_incarnation(core)
         beliefs = self._beliefs[core.name]
         for effect in effects:
             if isinstance(effect, MemberChanged):
                 self._observe_change(core, beliefs, effect)
 
-    def probed(self, core: Gossip, name: str) -> None:
+    def check_probe(self, core: Gossip, name: str) -> None:
         """Record that an agent started to probe the member `name`, and check Probes in Turn."""
         probes = self._probes[core.name]
         probes.count += 1
@@ -142,14 +142,16 @@ class GossipInvariants:
         probes.last[name] = probes.count
         allowed = 2 * probes.members_max - 1
         if turns > allowed:
-            raise self._violated("Probes in Turn", "left out for long", core.name, name, allowed, turns)
+            raise self._record_violation(
+                "Probes in Turn", "left out for long", core.name, name, allowed, turns
+            )
 
-    def accused(self, core: Gossip, name: str) -> None:
+    def check_suspicion(self, core: Gossip, name: str) -> None:
         """Check Suspicions End after an agent has handled a suspect update about the member `name`."""
-        trial, node = core._trials.get(name), core._table.get(name)
-        if trial is None or node is None:
+        pending, node = core._suspicion_timers.get(name), core._table.get(name)
+        if pending is None or node is None:
             return
-        suspicion, config = trial.suspicion, core.config
+        suspicion, config = pending.suspicion, core.config
         known, members = self._suspicions.get((core.name, name), (None, 0))
         if known is not suspicion:  # The timeout depends on the pool size when the suspicion began.
             members = len(core._table)
@@ -162,17 +164,17 @@ class GossipInvariants:
         allowed = node.changed_ns + formulas.suspicion_timeout_ns(
             suspicion.confirmations, expected, shortest, longest
         )
-        if trial.timer.due_ns > max(allowed, core.now_ns):
-            raise self._violated(
+        if pending.timer.due_ns > max(allowed, core.now_ns):
+            raise self._record_violation(
                 "Suspicions End",
                 f"{suspicion.confirmations} others have confirmed it, and it has longer than that",
                 core.name,
                 name,
                 allowed,
-                trial.timer.due_ns,
+                pending.timer.due_ns,
             )
 
-    def sweep(self, core: Gossip) -> None:
+    def check_all_members(self, core: Gossip) -> None:
         """Check the incarnations of all members that an agent knows."""
         beliefs = self._beliefs[core.name]
         for member in core.members():
@@ -180,37 +182,41 @@ class GossipInvariants:
             if belief is not None and not self._may_be_forgotten(core, belief, core.now_ns):
                 self._check_incarnation(core, belief, member)
                 belief.incarnation = member.incarnation
-            self._check_source(core, member)
+            self._check_not_invented(core, member)
 
     # ---- Changes
 
-    def _observe_own(self, core: Gossip) -> None:
+    def _observe_own_incarnation(self, core: Gossip) -> None:
         name, own = core.name, core.incarnation
         if own < self._own[name]:
-            raise self._violated("Own Incarnation", "went back", name, name, self._own[name], own)
+            raise self._record_violation("Own Incarnation", "went back", name, name, self._own[name], own)
         self._own[name] = own
         self._highest[name] = max(self._highest[name], own)
 
-    def _observe_change(self, core: Gossip, beliefs: dict[str, _Belief], effect: MemberChanged) -> None:
+    def _observe_change(self, core: Gossip, beliefs: dict[str, _MemberView], effect: MemberChanged) -> None:
         member, change = effect.member, effect.change
         before = beliefs.get(member.name)
         if change == "reaped":
             beliefs.pop(member.name, None)
             return
-        self._check_source(core, member)
+        self._check_not_invented(core, member)
         if before is not None:
             self._check_change(core, before, effect)
         elif change != "joined":
-            raise self._violated("Sane Changes", f"{change} without having joined", core.name, member.name)
+            raise self._record_violation(
+                "Sane Changes", f"{change} without having joined", core.name, member.name
+            )
         if change == "failed" and member.name == core.name:
-            raise self._violated("Sane Changes", "believes that it has failed itself", core.name, member.name)
+            raise self._record_violation(
+                "Sane Changes", "believes that it has failed itself", core.name, member.name
+            )
         if change == "joined":
             probes = self._probes[core.name]
             probes.last[member.name] = probes.count
         status = "suspect" if member.suspect and member.status == "alive" else member.status
-        beliefs[member.name] = _Belief(status, member.incarnation, member.address, member.changed_ns)
+        beliefs[member.name] = _MemberView(status, member.incarnation, member.address, member.changed_ns)
 
-    def _check_change(self, core: Gossip, before: _Belief, effect: MemberChanged) -> None:
+    def _check_change(self, core: Gossip, before: _MemberView, effect: MemberChanged) -> None:
         member, change = effect.member, effect.change
         known = before.status
         gone = known in ("failed", "left")
@@ -223,13 +229,13 @@ class GossipInvariants:
             "left": known != "left",
         }[change]
         if not sane:
-            raise self._violated("Sane Changes", f"{change}, though {known}", core.name, member.name)
+            raise self._record_violation("Sane Changes", f"{change}, though {known}", core.name, member.name)
         if gone and change == "joined" and self._may_be_forgotten(core, before, member.changed_ns):
             return
         self._check_incarnation(core, before, member)
         moved = member.address != before.address
         if change in ("joined", "cleared") and not moved and member.incarnation <= before.incarnation:
-            raise self._violated(
+            raise self._record_violation(
                 "Alive Overrides Only When Newer",
                 f"{change} at incarnation {member.incarnation}, though {known} at {before.incarnation}",
                 core.name,
@@ -238,15 +244,15 @@ class GossipInvariants:
                 member.incarnation,
             )
 
-    def _may_be_forgotten(self, core: Gossip, belief: _Belief, now_ns: int) -> bool:
+    def _may_be_forgotten(self, core: Gossip, belief: _MemberView, now_ns: int) -> bool:
         """Return whether memberlist may have dropped the member, and would then accept any incarnation."""
         if belief.status == "failed":
             return now_ns - belief.changed_ns > core.config.gossip_to_the_dead_ns
         return belief.status == "left" and now_ns - belief.changed_ns > core.config.tombstone_timeout_ns
 
-    def _check_incarnation(self, core: Gossip, before: _Belief, member: Member) -> None:
+    def _check_incarnation(self, core: Gossip, before: _MemberView, member: Member) -> None:
         if member.incarnation < before.incarnation and member.address == before.address:
-            raise self._violated(
+            raise self._record_violation(
                 "Monotonic Belief",
                 f"knew incarnation {before.incarnation} and now knows {member.incarnation}",
                 core.name,
@@ -255,10 +261,10 @@ class GossipInvariants:
                 member.incarnation,
             )
 
-    def _check_source(self, core: Gossip, member: Member) -> None:
+    def _check_not_invented(self, core: Gossip, member: Member) -> None:
         highest = self._highest.get(member.name)
         if highest is not None and member.incarnation > highest:
-            raise self._violated(
+            raise self._record_violation(
                 "No Invented Incarnation",
                 f"knows incarnation {member.incarnation}, and its highest ever was {highest}",
                 core.name,
@@ -267,7 +273,7 @@ class GossipInvariants:
                 member.incarnation,
             )
 
-    def _violated(
+    def _record_violation(
         self,
         name: str,
         text: str,
@@ -288,24 +294,24 @@ class GossipInvariants:
         return violation
 
 
-class Watched(Gossip):
+class WatchedGossip(Gossip):
     """The mixin with which a gossip core reports to `GossipInvariants`."""
 
     _invariants: GossipInvariants
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
-        self._invariants.started(self)
+        self._invariants.record_start(self)
 
     def _start_probe(self) -> None:
         before = self._probe
         super()._start_probe()
         if self._probe is not None and self._probe is not before:
-            self._invariants.probed(self, self._probe.target.name)
+            self._invariants.check_probe(self, self._probe.target.name)
 
-    def _suspect(self, news: Suspect) -> None:
-        super()._suspect(news)
-        self._invariants.accused(self, news.node)
+    def _handle_suspect(self, update: Suspect) -> None:
+        super()._handle_suspect(update)
+        self._invariants.check_suspicion(self, update.node)
 
     def take(self) -> list[Effect]:
         effects = super().take()

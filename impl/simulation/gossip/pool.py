@@ -22,7 +22,7 @@ from functools import partial
 
 from splitbrain.impl.gossip.config import LAN, MILLISECOND, SECOND, Config
 from splitbrain.impl.gossip.effects import Address, Effect, Member, MemberChanged, OpenStream, SendDatagram
-from splitbrain.impl.gossip.serf import Gossip, acquaint
+from splitbrain.impl.gossip.serf import Gossip, join_instantly
 from splitbrain.impl.gossip.stream import StreamReader
 
 _PORT = 7946
@@ -95,7 +95,7 @@ class Pool:
         process = _Process(core(name, address, tags or {}, self.config, stream, self.now_ns), address)
         self._processes[name] = process
         self._by_address[address] = name
-        self._settle(name, process)
+        self._run_effects(name, process)
         return process.core
 
     def start_joined(self, count: int, core: type[Gossip] = Gossip) -> list[str]:
@@ -111,7 +111,7 @@ class Pool:
     def start_acquainted(self, count: int, core: type[Gossip] = Gossip) -> list[str]:
         """Start agents n1 … n`count` as an already converged pool, and return their names."""
         names = [f"n{number}" for number in range(1, count + 1)]
-        acquaint([self.start(name, {"role": "test"}, core) for name in names])
+        join_instantly([self.start(name, {"role": "test"}, core) for name in names])
         return names
 
     def core(self, name: str) -> Gossip:
@@ -124,7 +124,7 @@ class Pool:
         """Call `call(core, now_ns)` on the agent's core, and carry out the resulting effects."""
         process = self._processes[name]
         call(process.core, self.now_ns)
-        self._settle(name, process)
+        self._run_effects(name, process)
 
     def kill(self, name: str) -> None:
         self._processes[name].alive = False
@@ -139,7 +139,7 @@ class Pool:
         for deliver in inbox:
             deliver()
         process.scheduled_ns = -1
-        self._settle(name, process)
+        self._run_effects(name, process)
 
     def live(self) -> list[str]:
         """Return the names of the agents that have not been killed."""
@@ -207,7 +207,7 @@ class Pool:
     def all_agree(self) -> bool:
         """Return whether every live agent sees every live agent as alive and not suspect."""
         live = self.live()
-        return all(_is_well(self.core(observer).member(name)) for observer in live for name in live)
+        return all(_is_healthy(self.core(observer).member(name)) for observer in live for name in live)
 
     def changes(self, change: str, name: str | None = None) -> list[Happened]:
         """Return the logged `MemberChanged` effects of kind `change`, for the member `name` or for all."""
@@ -232,33 +232,33 @@ class Pool:
 
     # --- event loop and network
 
-    def _later(self, time_ns: int, action: Callable[[], None]) -> None:
+    def _schedule(self, time_ns: int, action: Callable[[], None]) -> None:
         self._serial += 1
         heapq.heappush(self._heap, (time_ns, self._serial, action))
 
-    def _latency(self) -> int:
+    def _draw_latency(self) -> int:
         return self._random.randint(*self._latency_ns)
 
-    def _settle(self, name: str, process: _Process) -> None:
+    def _run_effects(self, name: str, process: _Process) -> None:
         """Carry out a core's effects and schedule its next tick."""
         for effect in process.core.take():
             match effect:
                 case SendDatagram():
                     self._send(name, effect)
                 case OpenStream():
-                    self._open(name, process, effect, self.now_ns)
+                    self._open_stream(name, process, effect, self.now_ns)
                 case _:
                     self.happened.append(Happened(self.now_ns, name, effect))
         deadline_ns = process.core.deadline_ns
         if not self.now_ns <= process.scheduled_ns <= deadline_ns:
             process.scheduled_ns = deadline_ns
-            self._later(max(deadline_ns, self.now_ns), partial(self._tick, name, process))
+            self._schedule(max(deadline_ns, self.now_ns), partial(self._tick, name, process))
 
     def _tick(self, name: str, process: _Process) -> None:
         if process.alive and not process.paused:
             process.core.tick(self.now_ns)
             process.scheduled_ns = -1
-            self._settle(name, process)
+            self._run_effects(name, process)
 
     def _send(self, source: str, effect: SendDatagram) -> None:
         self.datagrams += 1
@@ -266,7 +266,9 @@ class Pool:
         if target is None or (source, target) in self._cut or self._random.random() < self.loss:
             return
         origin = self._processes[source].address
-        self._later(self.now_ns + self._latency(), partial(self._deliver, target, effect.data, origin))
+        self._schedule(
+            self.now_ns + self._draw_latency(), partial(self._deliver, target, effect.data, origin)
+        )
 
     def _deliver(self, name: str, data: bytes, origin: Address) -> None:
         process = self._processes[name]
@@ -277,48 +279,52 @@ class Pool:
                 process.inbox.append(partial(self._deliver, name, data, origin))
             return
         process.core.datagram(data, origin, self.now_ns)
-        self._settle(name, process)
+        self._run_effects(name, process)
 
-    def _open(self, source: str, process: _Process, effect: OpenStream, since_ns: int) -> None:
+    def _open_stream(self, source: str, process: _Process, effect: OpenStream, since_ns: int) -> None:
         """Schedule the connection attempts of a stream, and its timeout."""
         target = self._by_address.get(effect.to)
         deadline_ns = since_ns + effect.timeout_ns
         for offset_ns in _STREAM_RETRY_NS:
             if since_ns + offset_ns < deadline_ns:
-                attempt = partial(self._attempt, source, process, effect, target)
-                self._later(since_ns + offset_ns + 3 * self._latency(), attempt)
-        self._later(deadline_ns, partial(self._answer, source, process, effect.token, None, "timed out"))
+                attempt = partial(self._try_connect, source, process, effect, target)
+                self._schedule(since_ns + offset_ns + 3 * self._draw_latency(), attempt)
+        self._schedule(
+            deadline_ns, partial(self._finish_stream, source, process, effect.token, None, "timed out")
+        )
 
-    def _attempt(self, source: str, process: _Process, effect: OpenStream, target: str | None) -> None:
+    def _try_connect(self, source: str, process: _Process, effect: OpenStream, target: str | None) -> None:
         if effect.token not in process.core.open_streams or not process.alive:
             return
         if target is None or (source, target) in self._cut or (target, source) in self._cut:
             return
         server = self._processes[target]
         if not server.alive:
-            self._answer(source, process, effect.token, None, "connection refused")
+            self._finish_stream(source, process, effect.token, None, "connection refused")
         elif server.paused:
-            server.inbox.append(partial(self._attempt, source, process, effect, target))
+            server.inbox.append(partial(self._try_connect, source, process, effect, target))
         else:
             message = StreamReader().feed(effect.request)
             assert message is not None, "a core asked for an incomplete request to be sent"
             reply = server.core.stream_request(message, process.address, self.now_ns)
-            self._settle(target, server)
-            self._answer(source, process, effect.token, reply, "closed without an answer")
+            self._run_effects(target, server)
+            self._finish_stream(source, process, effect.token, reply, "closed without an answer")
 
-    def _answer(self, name: str, process: _Process, token: int, reply: bytes | None, reason: str) -> None:
+    def _finish_stream(
+        self, name: str, process: _Process, token: int, reply: bytes | None, reason: str
+    ) -> None:
         if token not in process.core.open_streams or not process.alive:
             return
         if process.paused:
-            process.inbox.append(partial(self._answer, name, process, token, reply, reason))
+            process.inbox.append(partial(self._finish_stream, name, process, token, reply, reason))
             return
         message = StreamReader().feed(reply) if reply else None
         if message is None:
             process.core.stream_failed(token, reason, self.now_ns)
         else:
             process.core.stream_reply(token, message, self.now_ns)
-        self._settle(name, process)
+        self._run_effects(name, process)
 
 
-def _is_well(member: Member | None) -> bool:
+def _is_healthy(member: Member | None) -> bool:
     return member is not None and member.status == "alive" and not member.suspect

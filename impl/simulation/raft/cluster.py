@@ -3,7 +3,7 @@
     cluster = Cluster(seed, Setting(servers=3))
     cluster.advance(1000 * MILLISECOND_NS)
     leader = cluster.leader()
-    cluster.partition([leader.id], cluster.others(leader.id))
+    cluster.partition([leader.id], cluster.other_servers(leader.id))
     cluster.advance(500 * MILLISECOND_NS)
     cluster.converge(within_ns=5000 * MILLISECOND_NS)
 
@@ -58,7 +58,7 @@ class Machine(Protocol):
         """Return the command that a simulated client proposes as its proposal `number`."""
 
 
-class Checksum:
+class ChecksumMachine:
     """A state machine whose state is a checksum of everything it was given."""
 
     def __init__(self) -> None:
@@ -90,7 +90,7 @@ class SimulatedServer:
     disk: Disk
     core: Raft | None = None
     life: int = 0
-    machine: Machine = field(default_factory=Checksum)
+    machine: Machine = field(default_factory=ChecksumMachine)
     applied_index: int = 0
     applying: deque[Effects] = field(default_factory=deque)
     """The batches of committed entries and snapshots that wait to be applied."""
@@ -121,7 +121,7 @@ class Cluster:
         setting: Setting,
         *,
         core: type[Raft] = Raft,
-        machine: Callable[[], Machine] = Checksum,
+        machine: Callable[[], Machine] = ChecksumMachine,
     ) -> None:
         self.now_ns = 0
         self.config = setting.config
@@ -135,15 +135,15 @@ class Cluster:
         self.events = 0
         """The number of events processed, as a measure of work."""
         self._seed = seed
-        self._core = self.invariants.watching(core)
+        self._core = self.invariants.instrument(core)
         self._machine = machine
-        self._network = self.stream("network")
-        self._disks = self.stream("disks")
+        self._network = self.make_random("network")
+        self._disks = self.make_random("disks")
         self._queue: list[tuple[int, int, Callable[[Any, Any], None], Any, Any]] = []
         self._serial = 0
         self._cut: dict[tuple[ServerId, ServerId], None] = {}
         self._leaders = 0
-        clocks = self.stream("clocks")
+        clocks = self.make_random("clocks")
         for server in self.servers.values():
             server.clock_rate += clocks.randint(-setting.faults.clock_ppm_max, setting.faults.clock_ppm_max)
         members = [
@@ -159,7 +159,7 @@ class Cluster:
             core = self.start(server)
             if members.get(server.id) is not None:
                 core.bootstrap(members)
-                self.pump(server, core)
+                self.run_effects(server, core)
         self.advance(self.faults.sync_ns_max)
 
     # ---- Inspection
@@ -169,7 +169,7 @@ class Cluster:
         """How many entries are committed."""
         return self.invariants.committed_index
 
-    def live(self) -> list[tuple[SimulatedServer, Raft]]:
+    def running_servers(self) -> list[tuple[SimulatedServer, Raft]]:
         """Return each running server with its core."""
         return [(server, server.core) for server in self.servers.values() if server.core is not None]
 
@@ -177,7 +177,7 @@ class Cluster:
         """Return each running, unpaused server that considers itself leader, with its core."""
         return [
             (server, core)
-            for server, core in self.live()
+            for server, core in self.running_servers()
             if core.role is Role.LEADER and self.now_ns >= server.resume_ns
         ]
 
@@ -185,7 +185,7 @@ class Cluster:
         """Return the core of the leader with the highest term. There must be a leader."""
         return max((core for _, core in self.leaders()), key=lambda core: core.term)
 
-    def others(self, *names: ServerId) -> list[ServerId]:
+    def other_servers(self, *names: ServerId) -> list[ServerId]:
         """Return the ids of all servers except `names`."""
         return [name for name in self.servers if name not in names]
 
@@ -212,12 +212,14 @@ class Cluster:
                 raise PropertyViolated("Message Storm", f"{len(queue)} events are under way")
         self.now_ns = end_ns
 
-    def at(self, when_ns: int, handler: Callable[[Any, Any], None], subject: Any, argument: Any) -> None:
+    def schedule(
+        self, when_ns: int, handler: Callable[[Any, Any], None], subject: Any, argument: Any
+    ) -> None:
         """Schedule `handler(subject, argument)` for the global time `when_ns`."""
         self._serial += 1
         heapq.heappush(self._queue, (when_ns, self._serial, handler, subject, argument))
 
-    def stream(self, purpose: str) -> Random:
+    def make_random(self, purpose: str) -> Random:
         """Return a random generator that is seeded by the run's seed and `purpose`."""
         return Random(f"{self._seed} {purpose}")
 
@@ -242,14 +244,14 @@ class Cluster:
                 except ProposalRefused:
                     continue
                 term = leader.term
-                self.pump(server, leader)
+                self.run_effects(server, leader)
             members = [self.servers[member.id] for member in leader.configuration.servers]
             if all(member.applied_index >= index for member in members):
                 return
         states = [
             f"{core.id}: {core.role.value} term {core.term} last {core.last_index} "
             f"applied {core.applied_index}"
-            for _, core in self.live()
+            for _, core in self.running_servers()
         ]
         raise PropertyViolated("Liveness", f"no convergence within {within_ns} ns after healing: {states}")
 
@@ -257,9 +259,9 @@ class Cluster:
 
     def start(self, server: SimulatedServer) -> Raft:
         """Start a server from what its disk holds."""
-        restored = server.disk.restored()
+        restored = server.disk.read_state()
         server.life += 1
-        random = self.stream(f"server {server.id}, life {server.life}")
+        random = self.make_random(f"server {server.id}, life {server.life}")
         # The monotonic clock has a new origin after each boot.
         server.clock_offset_ns = int(random.random() * 1e9) - self.now_ns * server.clock_rate // PPM
         server.machine = self._machine()
@@ -272,18 +274,18 @@ class Cluster:
         server.wake_ns = NEVER_NS
         core = self._core(server.id, self.config, restored, random, server.local_ns(self.now_ns))
         server.core = core
-        self.pump(server, core)
+        self.run_effects(server, core)
         return core
 
     def crash(self, server: SimulatedServer, survivors: int = 0) -> None:
         """Cut a server's power. Only the first `survivors` of its unsynced writes reach the disk."""
         server.core = None
-        self.invariants.stopped(server.id)
+        self.invariants.record_stop(server.id)
         server.disk.crash(survivors)
 
     def restart_later(self, server: SimulatedServer, down_ns: int) -> None:
         """Restart a crashed server after `down_ns`, unless it has been restarted by then."""
-        self.at(self.now_ns + down_ns, self._restart, server, server.life)
+        self.schedule(self.now_ns + down_ns, self._restart, server, server.life)
 
     def _restart(self, server: SimulatedServer, life: int) -> None:
         if server.core is None and server.life == life:
@@ -300,10 +302,10 @@ class Cluster:
         down_ns = self._disks.random() * self.config.heartbeat_timeout_ns * (0.05 if at_once else 2)
         self.restart_later(server, int(down_ns))
 
-    def elected(self, server: SimulatedServer, core: Raft) -> None:
+    def on_elected(self, server: SimulatedServer, core: Raft) -> None:
         """Handle the election of a new leader. Subclasses may override this hook."""
 
-    def pump(self, server: SimulatedServer, core: Raft) -> None:
+    def run_effects(self, server: SimulatedServer, core: Raft) -> None:
         """Carry out the core's effects and schedule its next tick. Call this after every input."""
         effects = core.take()
         if effects:
@@ -317,26 +319,26 @@ class Cluster:
                 self._apply(server, effects)
             for request, index in effects.reads:
                 self.reached["reads"] += 1
-                self.invariants.read(server.id, server.reads.pop(request), index)
+                self.invariants.check_read(server.id, server.reads.pop(request), index)
             for request in effects.reads_failed:
                 del server.reads[request]
         if len(self.invariants.leaders) != self._leaders:
             self._leaders = len(self.invariants.leaders)
-            self.elected(server, core)
+            self.on_elected(server, core)
         if core.deadline_ns < server.wake_ns:
-            self._plan_wake(server, core)
+            self._schedule_wake(server, core)
 
-    def _plan_wake(self, server: SimulatedServer, core: Raft) -> None:
+    def _schedule_wake(self, server: SimulatedServer, core: Raft) -> None:
         """Schedule a wakeup at the core's deadline. It is often early, because most deadlines are
         postponed."""
         server.wake_ns = core.deadline_ns
-        self.at(max(self.now_ns, server.global_ns(server.wake_ns)), self._wake, server, core)
+        self.schedule(max(self.now_ns, server.global_ns(server.wake_ns)), self._wake, server, core)
 
     def _wake(self, server: SimulatedServer, core: Raft) -> None:
         if server.core is not core:
             return
         if self.now_ns < server.resume_ns:
-            self.at(server.resume_ns, self._wake, server, core)
+            self.schedule(server.resume_ns, self._wake, server, core)
             return
         now_ns = server.local_ns(self.now_ns)
         if now_ns < server.wake_ns:
@@ -344,9 +346,9 @@ class Cluster:
         server.wake_ns = NEVER_NS
         if now_ns >= core.deadline_ns:
             core.tick(now_ns)
-            self.pump(server, core)
+            self.run_effects(server, core)
         elif core.deadline_ns != NEVER_NS:
-            self._plan_wake(server, core)
+            self._schedule_wake(server, core)
 
     # ---- Disks
 
@@ -354,7 +356,7 @@ class Cluster:
         """Start a disk write. A `Snapshot` argument is a snapshot that the server took itself."""
         server.disk.writing.append(write)
         at_once = bool(self.faults.power_cuts) and self._disks.random() < 0.5
-        if at_once and self._power_fails(server, write, "written"):
+        if at_once and self._should_cut_power(server, write, "written"):
             self.lose_power(server, int(self._disks.random() * len(server.disk.writing)))
         elif len(server.disk.writing) == 1:
             self._start_sync(server)
@@ -362,16 +364,16 @@ class Cluster:
     def _start_sync(self, server: SimulatedServer) -> None:
         """Start one sync for all pending writes. Later writes wait for the next sync."""
         when_ns = self.now_ns + int(self._disks.random() * self.faults.sync_ns_max)
-        self.at(when_ns, self._synced, server, (server.core, len(server.disk.writing)))
+        self.schedule(when_ns, self._on_synced, server, (server.core, len(server.disk.writing)))
 
-    def _synced(self, server: SimulatedServer, what: tuple[Raft, int]) -> None:
+    def _on_synced(self, server: SimulatedServer, what: tuple[Raft, int]) -> None:
         core, count = what
         if server.core is not core:
             return
         if self.now_ns < server.resume_ns:
-            self.at(server.resume_ns, self._synced, server, what)
+            self.schedule(server.resume_ns, self._on_synced, server, what)
             return
-        if self.faults.power_cuts and self._sync_fails(server, count):
+        if self.faults.power_cuts and self._maybe_crash_in_sync(server, count):
             return
         now_ns = server.local_ns(self.now_ns)
         for remaining in reversed(range(count)):
@@ -383,28 +385,28 @@ class Cluster:
             core.synced(write.batch, now_ns)
             for message in write.send_after_sync:
                 self._send(message)
-            if self.faults.power_cuts and self._power_fails(server, write, "sent"):
+            if self.faults.power_cuts and self._should_cut_power(server, write, "sent"):
                 self.lose_power(server, remaining)
                 return
         if server.disk.writing:
             self._start_sync(server)
-        self.pump(server, core)
+        self.run_effects(server, core)
 
-    def _sync_fails(self, server: SimulatedServer, count: int) -> bool:
+    def _maybe_crash_in_sync(self, server: SimulatedServer, count: int) -> bool:
         """Randomly cut the power during or just after a sync of `count` writes, and return whether it was
         cut."""
         for position in range(count):
             write = server.disk.writing[position]
-            if self._power_fails(server, write, "written"):
+            if self._should_cut_power(server, write, "written"):
                 self.lose_power(server, int(self._disks.random() * (position + 1)))
                 return True
-            if self._power_fails(server, write, "synced"):
+            if self._should_cut_power(server, write, "synced"):
                 self.lose_power(server, count)
                 return True
         return False
 
-    def _power_fails(self, server: SimulatedServer, write: Effects | Snapshot, when: Moment) -> bool:
-        kind = _kind(server, write)
+    def _should_cut_power(self, server: SimulatedServer, write: Effects | Snapshot, when: Moment) -> bool:
+        kind = _record_kind(server, write)
         fails = any(
             cut.record == kind and cut.when == when and self._disks.random() < cut.probability
             for cut in self.faults.power_cuts
@@ -427,14 +429,14 @@ class Cluster:
 
     def _apply_later(self, server: SimulatedServer) -> None:
         when_ns = self.now_ns + int(self._disks.random() * self.faults.apply_ns_max)
-        self.at(when_ns, self._applied, server, server.core)
+        self.schedule(when_ns, self._on_apply_timer, server, server.core)
 
-    def _applied(self, server: SimulatedServer, core: Raft) -> None:
+    def _on_apply_timer(self, server: SimulatedServer, core: Raft) -> None:
         if server.core is core:
             self._apply_next(server)
             if server.applying:
                 self._apply_later(server)
-            self.pump(server, core)
+            self.run_effects(server, core)
 
     def _apply_next(self, server: SimulatedServer) -> None:
         effects = server.applying.popleft()
@@ -443,10 +445,10 @@ class Cluster:
             self.reached["snapshots installed"] += 1
             machine.restore(effects.snapshot.data)
             server.applied_index = effects.snapshot.index
-            invariants.state(server.id, server.applied_index, machine.digest())
+            invariants.check_state(server.id, server.applied_index, machine.digest())
         for entry in effects.apply:
             machine.apply(entry)
-            invariants.state(server.id, entry.index, machine.digest())
+            invariants.check_state(server.id, entry.index, machine.digest())
             server.applied_index = entry.index
         assert server.core is not None
         server.core.applied(server.applied_index)
@@ -462,7 +464,7 @@ class Cluster:
         groups = [list(part) for part in parts]
         self.cut((a, b) for one in groups for other in groups if one is not other for a in one for b in other)
 
-    def mend(self, links: Iterable[tuple[ServerId, ServerId]]) -> None:
+    def restore_links(self, links: Iterable[tuple[ServerId, ServerId]]) -> None:
         """Restore these directed links."""
         for link in links:
             self._cut.pop(link, None)
@@ -486,17 +488,17 @@ class Cluster:
         delay_ns = faults.delay_ns_min + int(random() * (faults.delay_ns_max - faults.delay_ns_min))
         if faults.late and random() < faults.late:
             delay_ns *= 1 + int(random() * 99)
-        self.at(self.now_ns + delay_ns, self._deliver, self.servers[message.target], message)
+        self.schedule(self.now_ns + delay_ns, self._deliver, self.servers[message.target], message)
 
     def _deliver(self, server: SimulatedServer, message: Message) -> None:
         core = server.core
         if core is None:
             return
         if self.now_ns < server.resume_ns:
-            self.at(server.resume_ns, self._deliver, server, message)
+            self.schedule(server.resume_ns, self._deliver, server, message)
         elif not self._cut or (message.source, message.target) not in self._cut:
             core.receive(message, server.local_ns(self.now_ns))
-            self.pump(server, core)
+            self.run_effects(server, core)
 
 
 def address_of(name: ServerId) -> str:
@@ -504,7 +506,7 @@ def address_of(name: ServerId) -> str:
     return f"10.0.0.{name}:8300"
 
 
-def _kind(server: SimulatedServer, write: Effects | Snapshot) -> RecordKind | None:
+def _record_kind(server: SimulatedServer, write: Effects | Snapshot) -> RecordKind | None:
     """Return the kind of record that a write persists, for matching power cuts; None if it is empty."""
     if isinstance(write, Snapshot) or write.snapshot is not None:
         return "snapshot"

@@ -23,16 +23,16 @@ from splitbrain.impl.raft.messages import (
 from splitbrain.impl.raft.types import Config, Effects, HardState, Restored, Role
 
 
-def members(*voters: ServerId, nonvoters: tuple[ServerId, ...] = ()) -> Configuration:
+def make_configuration(*voters: ServerId, nonvoters: tuple[ServerId, ...] = ()) -> Configuration:
     """Return a configuration of these voters and non-voters, with placeholder addresses."""
     return Configuration(
         tuple(Server(name, f"10.0.0.{name}:8300", name in voters) for name in (*voters, *nonvoters))
     )
 
 
-def follower(
+def make_follower(
     name: ServerId = "1",
-    configuration: Configuration = members("1", "2", "3"),  # noqa: B008 - immutable
+    configuration: Configuration = make_configuration("1", "2", "3"),  # noqa: B008 - immutable
     *,
     term: int = 1,
     vote: ServerId | None = None,
@@ -47,7 +47,7 @@ def follower(
     return core(name, config, restored, Random(name), 0)
 
 
-def candidate(raft: Raft) -> int:
+def make_candidate(raft: Raft) -> int:
     """Make `raft` a candidate by expiring its election timer and granting its pre-votes. Return the time.
 
     The caller still has to take its messages.
@@ -60,18 +60,18 @@ def candidate(raft: Raft) -> int:
     return now_ns
 
 
-def leader(raft: Raft) -> int:
+def make_leader(raft: Raft) -> int:
     """Elect `raft`, and return the time. Its first AppendEntries is not taken, and its no-op is not
     synced."""
-    now_ns = candidate(raft)
-    settle(raft)
+    now_ns = make_candidate(raft)
+    drain_messages(raft)
     for voter in raft.configuration.voters:
         if raft.role is Role.CANDIDATE and voter != raft.id:
             raft.receive(VoteReply(voter, raft.id, raft.term, granted=True), now_ns)
     return now_ns
 
 
-def settle(raft: Raft) -> list[Message]:
+def drain_messages(raft: Raft) -> list[Message]:
     """Take and sync effects until there are none, and return all messages in sending order."""
     messages: list[Message] = []
     while effects := raft.take():
@@ -129,5 +129,5 @@ class Disk:
             self.complete()
         self.writing.clear()
 
-    def restored(self) -> Restored:
+    def read_state(self) -> Restored:
         return Restored(self.hard_state, self.snapshot, list(self.entries))

@@ -34,22 +34,22 @@ Use
     invariants = RaftInvariants()
     core = invariants.watching(Raft)(id, config, restored, random, now_ns)
 
-`watching` returns a subclass of the core (or of a mutant) that reports its start, and its state at every
+`instrument` returns a subclass of the core (or of a mutant) that reports its start, and its state at every
 `take`, which a shell calls after every input. To report manually instead:
 
-    invariants.started(core)               a server started or restarted
+    invariants.record_start(core)               a server started or restarted
     invariants.observe(core)               its core handled an input
-    invariants.applied(id, entry)          its state machine applied an entry
-    invariants.loaded(id, index)           its state machine loaded a snapshot
-    invariants.voted(id, term, candidate)  it sent its vote
-    invariants.answered(id, term)          it responded to a leader
-    invariants.stopped(id)                 it crashed
+    invariants.check_applied(id, entry)          its state machine applied an entry
+    invariants.record_snapshot_load(id, index)           its state machine loaded a snapshot
+    invariants.check_vote(id, term, candidate)  it sent its vote
+    invariants.record_response(id, term)          it responded to a leader
+    invariants.record_stop(id)                 it crashed
 
 In both cases, also report these if they are available:
 
-    invariants.state(id, index, digest)    the digest of the state after that entry
+    invariants.check_state(id, index, digest)    the digest of the state after that entry
     asked = invariants.committed_index     when a read is requested; and when it is confirmed:
-    invariants.read(id, asked, index)
+    invariants.check_read(id, asked, index)
 
 Each call may raise PropertyViolated, which names the invariant, the servers and the index. A shell might
 catch that exception with its other errors, so the first one is also stored in `violation`. Given a `clock`
@@ -117,7 +117,7 @@ class PropertyViolated(AssertionError):
 
 
 @dataclass(slots=True, eq=False)
-class _Server:
+class _ObservedServer:
     """A server's state at its last observation."""
 
     core: Raft
@@ -136,11 +136,11 @@ class _Server:
     configuration_entry: Entry | None = None
     """The last configuration entry in the log; None if it is compacted."""
     applied_index: int = 0
-    hands_over: bool = False
+    is_transferring: bool = False
 
 
 @dataclass(frozen=True, slots=True)
-class _Known:
+class _KnownEntry:
     """An observed log entry, the term of the entry before it, and the first server that had it."""
 
     entry: Entry
@@ -149,7 +149,7 @@ class _Known:
 
 
 @dataclass(frozen=True, slots=True)
-class _Committed:
+class _CommittedEntry:
     """The term of the entry that was committed at an index."""
 
     term: int
@@ -167,7 +167,7 @@ class RaftInvariants:
         self.leaders: dict[int, ServerId] = {}
         """The leader of each term."""
         self._clock = clock
-        self._servers: dict[ServerId, _Server] = {}
+        self._servers: dict[ServerId, _ObservedServer] = {}
         self._lives: dict[ServerId, int] = {}
         self._leading_lives: dict[int, int] = {}
         self._latest_term = 0
@@ -177,27 +177,27 @@ class RaftInvariants:
         """The candidate for which each (server, term) has sent a vote."""
         self._answered: dict[ServerId, int] = {}
         """For each server, the latest term whose leader it has responded to."""
-        self._entries: dict[tuple[int, int], _Known] = {}
-        self._committed: dict[int, _Committed] = {}
+        self._entries: dict[tuple[int, int], _KnownEntry] = {}
+        self._committed: dict[int, _CommittedEntry] = {}
         self._committed_in: list[tuple[int, int]] = []
         """(term of the server that committed, last index), in the order of indexes."""
         self._committed_configurations: list[Entry] = []
         self._states: dict[int, tuple[object, ServerId]] = {}
 
-    def watching(self, core: type[Core]) -> type[Core]:
+    def instrument(self, core: type[Core]) -> type[Core]:
         """Return a subclass of `core` that reports to this checker."""
-        return cast(type[Core], type(core.__name__, (Watched, core), {"_invariants": self}))
+        return cast(type[Core], type(core.__name__, (WatchedRaft, core), {"_invariants": self}))
 
     # ---- Reports
 
-    def started(self, core: Raft) -> None:
+    def record_start(self, core: Raft) -> None:
         """Record that a server has started, and check the state that it restored."""
         life = self._lives[core.id] = self._lives.get(core.id, 0) + 1
         base_index = core.log.base_index
         if not self.committed_index and core.commit_index:
             self.committed_index = core.commit_index
-            self._committed[core.commit_index] = _Committed(core.term_at(core.commit_index), core.id)
-        server = _Server(
+            self._committed[core.commit_index] = _CommittedEntry(core.term_at(core.commit_index), core.id)
+        server = _ObservedServer(
             core,
             life,
             term=core.term,
@@ -212,7 +212,7 @@ class RaftInvariants:
         self._check_acknowledged(core)
         answered = self._answered.get(core.id, 0)
         if core.term < answered:
-            raise self._violated(
+            raise self._record_violation(
                 "Answered Terms Stay",
                 f"{core.id} starts in term {core.term}, but has answered the leader of term {answered}",
                 servers=(core.id,),
@@ -221,7 +221,7 @@ class RaftInvariants:
                 found=core.term,
             )
 
-    def stopped(self, server: ServerId) -> None:
+    def record_stop(self, server: ServerId) -> None:
         """Record that a server has stopped. Its volatile state, including any leadership, is forgotten."""
         self._servers.pop(server, None)
 
@@ -242,11 +242,11 @@ class RaftInvariants:
         else:
             server.leads_term = 0
 
-    def applied(self, server: ServerId, entry: Entry) -> None:
+    def check_applied(self, server: ServerId, entry: Entry) -> None:
         """Check that `entry`, which the server applies, is the next committed entry."""
         watched = self._servers[server]
         if entry.index != watched.applied_index + 1:
-            raise self._violated(
+            raise self._record_violation(
                 "State Machine Safety",
                 f"{server} applies entry {entry.index} after {watched.applied_index}",
                 servers=(server,),
@@ -258,7 +258,7 @@ class RaftInvariants:
         committed = self._committed.get(entry.index)
         known = self._entries.get((entry.index, entry.term))
         if committed is None or committed.term != entry.term or known is None or known.entry != entry:
-            raise self._violated(
+            raise self._record_violation(
                 "State Machine Safety",
                 f"{server} applies {entry}, where {known.entry if known else committed} is committed",
                 servers=(server, *([committed.server] if committed else [])),
@@ -268,15 +268,15 @@ class RaftInvariants:
                 found=entry,
             )
 
-    def loaded(self, server: ServerId, index: int) -> None:
+    def record_snapshot_load(self, server: ServerId, index: int) -> None:
         """Record that a server's state machine has loaded a snapshot at `index`."""
         self._servers[server].applied_index = index
 
-    def voted(self, server: ServerId, term: int, candidate: ServerId) -> None:
+    def check_vote(self, server: ServerId, term: int, candidate: ServerId) -> None:
         """Record that a server has sent a vote, and check that it has sent no other in `term`."""
         known = self._votes.setdefault((server, term), candidate)
         if known != candidate:
-            raise self._violated(
+            raise self._record_violation(
                 "One Vote",
                 f"{server} votes for {candidate} in term {term}, but has already voted for {known}",
                 servers=(server, known, candidate),
@@ -285,16 +285,16 @@ class RaftInvariants:
                 found=candidate,
             )
 
-    def answered(self, server: ServerId, term: int) -> None:
+    def record_response(self, server: ServerId, term: int) -> None:
         """Record that a server has sent the leader of `term` a response that can renew its lease."""
         self._answered[server] = max(term, self._answered.get(server, 0))
 
-    def state(self, server: ServerId, index: int, digest: object) -> None:
+    def check_state(self, server: ServerId, index: int, digest: object) -> None:
         """Check that a server's state `digest` after the entry at `index` equals that of the other
         servers."""
         known, first = self._states.setdefault(index, (digest, server))
         if known != digest:
-            raise self._violated(
+            raise self._record_violation(
                 "Equal States",
                 f"after entry {index} the state of {server} is {digest!r}, that of {first} was {known!r}",
                 servers=(first, server),
@@ -303,10 +303,10 @@ class RaftInvariants:
                 found=digest,
             )
 
-    def read(self, server: ServerId, asked: int, index: int) -> None:
+    def check_read(self, server: ServerId, asked: int, index: int) -> None:
         """Check that a read's `index` is at least `asked`, the commit index when the read was requested."""
         if index < asked:
-            raise self._violated(
+            raise self._record_violation(
                 "Linearizable Read",
                 f"{server} reads at {index}, but {asked} was committed before it was asked",
                 servers=(server,),
@@ -317,12 +317,12 @@ class RaftInvariants:
 
     # ---- Logs
 
-    def _observe_log(self, server: _Server, core: Raft) -> None:
+    def _observe_log(self, server: _ObservedServer, core: Raft) -> None:
         log = core.log
         first = max(server.last_index, log.base_index) + 1
         if log.rewrites != server.rewrites:
             if server.leads_term and core.role is LEADER and server.leads_term == core.term:
-                raise self._violated(
+                raise self._record_violation(
                     "Leader Append-Only",
                     f"{core.id} rewrites its log while it leads term {core.term}",
                     servers=(core.id,),
@@ -339,9 +339,9 @@ class RaftInvariants:
         for entry in log.slice(first, log.last_index):
             known = self._entries.get((entry.index, entry.term))
             if known is None:
-                self._entries[entry.index, entry.term] = _Known(entry, previous_term, core.id)
+                self._entries[entry.index, entry.term] = _KnownEntry(entry, previous_term, core.id)
             elif known.previous_term != previous_term or known.entry != entry:
-                raise self._violated(
+                raise self._record_violation(
                     "Log Matching",
                     f"{core.id} has {entry} after term {previous_term}; {known.server} had {known.entry} "
                     f"after term {known.previous_term}",
@@ -375,7 +375,7 @@ class RaftInvariants:
             return
         expected, found = leader.log.term_at(index), core.log.term_at(index)
         if found is None or (expected is not None and found != expected):
-            raise self._violated(
+            raise self._record_violation(
                 "Acknowledged Entries Stay",
                 f"{core.id} has {f'an entry of term {found}' if found else 'nothing'} at {index}, up to "
                 f"where {leader.id}, who leads term {leader.term}, counts it",
@@ -386,7 +386,7 @@ class RaftInvariants:
                 found=found,
             )
 
-    def _observe_configuration(self, server: _Server, core: Raft) -> None:
+    def _observe_configuration(self, server: _ObservedServer, core: Raft) -> None:
         server.configuration = core.configuration
         entry = server.configuration_entry
         if entry is None:
@@ -394,7 +394,7 @@ class RaftInvariants:
             before = [entry for entry in self._committed_configurations if entry.index <= base_index]
             entry = before[-1] if before else None
         if entry is not None and core.configuration != decode_configuration(entry.data):
-            raise self._violated(
+            raise self._record_violation(
                 "Latest Configuration",
                 f"{core.id} uses {core.configuration}, but the latest in its log is that of entry "
                 f"{entry.index}: {decode_configuration(entry.data)}",
@@ -407,10 +407,10 @@ class RaftInvariants:
 
     # ---- Commit
 
-    def _observe_commit(self, server: _Server, core: Raft) -> None:
+    def _observe_commit(self, server: _ObservedServer, core: Raft) -> None:
         index = core.commit_index
         if index < server.commit_index:
-            raise self._violated(
+            raise self._record_violation(
                 "Monotonic Commit",
                 f"{core.id} had committed up to {server.commit_index}, and now up to {index}",
                 servers=(core.id,),
@@ -421,11 +421,11 @@ class RaftInvariants:
             )
         server.commit_index = index
         if index > self.committed_index:
-            self._commit(core)
+            self._record_commit(core)
         committed = self._committed.get(index)
         term = core.log.term_at(index)
         if committed is not None and term is not None and term != committed.term:
-            raise self._violated(
+            raise self._record_violation(
                 "State Machine Safety",
                 f"{core.id} commits an entry of term {term} at {index}, where {committed.server} has "
                 f"committed one of term {committed.term}",
@@ -436,11 +436,11 @@ class RaftInvariants:
                 found=term,
             )
 
-    def _commit(self, core: Raft) -> None:
+    def _record_commit(self, core: Raft) -> None:
         """Record the entries that this server is the first to commit."""
         first, last = self.committed_index + 1, core.commit_index
         if first <= core.log.base_index:
-            raise self._violated(
+            raise self._record_violation(
                 "State Machine Safety",
                 f"{core.id} has a snapshot at {core.log.base_index}, but no server had committed more than "
                 f"{self.committed_index}",
@@ -451,7 +451,7 @@ class RaftInvariants:
                 found=core.log.base_index,
             )
         for entry in core.log.slice(first, last):
-            self._committed[entry.index] = _Committed(entry.term, core.id)
+            self._committed[entry.index] = _CommittedEntry(entry.term, core.id)
             if entry.kind == EntryKind.CONFIGURATION:
                 self._committed_configurations.append(entry)
         self.committed_index = last
@@ -462,14 +462,14 @@ class RaftInvariants:
             # The acknowledgement was delayed, but its quorum existed before the later leader was elected.
             for other in self._servers.values():
                 if other.leads_term > core.term:
-                    self._check_complete(other.core, last)
+                    self._check_leader_completeness(other.core, last)
 
     # ---- Terms and leaders
 
-    def _observe_vote(self, server: _Server, core: Raft) -> None:
+    def _observe_vote(self, server: _ObservedServer, core: Raft) -> None:
         before, now = (server.term, server.vote), (core.term, core.vote)
         if core.term < server.term or (core.term == server.term and server.vote is not None):
-            raise self._violated(
+            raise self._record_violation(
                 "Stable Vote",
                 f"{core.id} went from (term, vote) {before} to {now}",
                 servers=(core.id,),
@@ -479,17 +479,17 @@ class RaftInvariants:
             )
         server.term, server.vote = now
 
-    def _observe_leader(self, server: _Server, core: Raft) -> None:
-        if server.hands_over and core.transfer_target is None and server.leads_term == core.term:
+    def _observe_leader(self, server: _ObservedServer, core: Raft) -> None:
+        if server.is_transferring and core.transfer_target is None and server.leads_term == core.term:
             self._given_up_transfers.add(core.term)
         if server.leads_term != core.term:
             server.leads_term = core.term
             server.matches = {}
-            server.hands_over = False
-            self._elected(server, core)
+            server.is_transferring = False
+            self._check_election(server, core)
         elif core.term < self._latest_term:
             self._check_lease(core)
-        server.hands_over = core.transfer_target is not None
+        server.is_transferring = core.transfer_target is not None
         self._check_lease_reads(core)
         for progress in core.progress.values():
             if progress.match_index != server.matches.get(progress.id, 0):
@@ -498,12 +498,12 @@ class RaftInvariants:
                 if other is not None:
                     self._check_match(core, progress, other.core)
 
-    def _elected(self, server: _Server, core: Raft) -> None:
+    def _check_election(self, server: _ObservedServer, core: Raft) -> None:
         term = core.term
         known = self.leaders.setdefault(term, core.id)
         life = self._leading_lives.setdefault(term, server.life)
         if known != core.id or life != server.life:
-            raise self._violated(
+            raise self._record_violation(
                 "Election Safety",
                 f"{known} and {core.id} both lead term {term}"
                 if known != core.id
@@ -515,7 +515,7 @@ class RaftInvariants:
             )
         inherited = self._committed_before(term)
         if inherited:
-            self._check_complete(core, inherited)
+            self._check_leader_completeness(core, inherited)
         if term > self._latest_term:
             self._latest_term = term
             for other in self._servers.values():
@@ -526,7 +526,7 @@ class RaftInvariants:
         """Return the last index committed by a leader of a term before `term`, or 0."""
         return next((last for committed_in, last in reversed(self._committed_in) if committed_in < term), 0)
 
-    def _check_complete(self, core: Raft, index: int) -> None:
+    def _check_leader_completeness(self, core: Raft, index: int) -> None:
         """Check that a leader has the entry committed at `index`, and so by Log Matching all earlier ones.
 
         It need not have entries that a leader of a later term committed, because it may have been paused.
@@ -536,7 +536,7 @@ class RaftInvariants:
             return
         term = core.log.term_at(index)
         if term != committed.term:
-            raise self._violated(
+            raise self._record_violation(
                 "Leader Completeness",
                 f"{core.id} leads term {core.term} without entry {index} of term {committed.term}, which "
                 f"{committed.server} has committed. {core.id} has "
@@ -554,7 +554,7 @@ class RaftInvariants:
             return
         if core.lease_is_valid(self._clock(core.id)):
             later = self.leaders[self._latest_term]
-            raise self._violated(
+            raise self._record_violation(
                 "Leader Lease",
                 f"{core.id} leads term {core.term} with a valid lease, while {later} leads term "
                 f"{self._latest_term}",
@@ -569,7 +569,7 @@ class RaftInvariants:
         invalid."""
         inherited = self._committed_before(core.term)
         if core.applied_index < inherited and core.lease_is_valid(core._now_ns):
-            raise self._violated(
+            raise self._record_violation(
                 "Lease Reads",
                 f"{core.id} leads term {core.term} with a valid lease, but has applied entries up to "
                 f"{core.applied_index}, where {inherited} was committed before its term",
@@ -580,13 +580,13 @@ class RaftInvariants:
                 found=core.applied_index,
             )
 
-    def _violated(self, name: str, text: str, **where: Any) -> PropertyViolated:
+    def _record_violation(self, name: str, text: str, **where: Any) -> PropertyViolated:
         violation = PropertyViolated(name, text, **where)
         self.violation = self.violation or violation
         return violation
 
 
-class Watched(Raft):
+class WatchedRaft(Raft):
     """The mixin with which a Raft core reports to `RaftInvariants`."""
 
     _invariants: RaftInvariants
@@ -595,33 +595,33 @@ class Watched(Raft):
         super().__init__(*arguments)
         self._to_send: deque[tuple[int, Message]] = deque()
         """The (batch, message) pairs that wait for their batch to be synced."""
-        self._invariants.started(self)
+        self._invariants.record_start(self)
 
     def take(self) -> Effects:
         effects = super().take()
         invariants = self._invariants
         invariants.observe(self)
         for message in effects.send_now:
-            self._sent(message)
+            self._report_sent(message)
         for message in effects.send_after_sync:
             self._to_send.append((effects.batch, message))
         if effects.snapshot is not None:
-            invariants.loaded(self.id, effects.snapshot.index)
+            invariants.record_snapshot_load(self.id, effects.snapshot.index)
         for entry in effects.apply:
-            invariants.applied(self.id, entry)
+            invariants.check_applied(self.id, entry)
         return effects
 
     def synced(self, batch: int, now_ns: int) -> None:
         super().synced(batch, now_ns)
         while self._to_send and self._to_send[0][0] <= batch:
-            self._sent(self._to_send.popleft()[1])
+            self._report_sent(self._to_send.popleft()[1])
 
-    def _sent(self, message: Message) -> None:
+    def _report_sent(self, message: Message) -> None:
         """Report a message as sent. Its vote or term binds the server from now on, even after a restart."""
         if isinstance(message, AppendReply):
             if message.sent_ns is not None:
-                self._invariants.answered(self.id, message.term)
+                self._invariants.record_response(self.id, message.term)
         elif isinstance(message, RequestVote):
-            self._invariants.voted(self.id, message.term, message.source)
+            self._invariants.check_vote(self.id, message.term, message.source)
         elif isinstance(message, VoteReply) and message.granted:
-            self._invariants.voted(self.id, message.term, message.target)
+            self._invariants.check_vote(self.id, message.term, message.target)

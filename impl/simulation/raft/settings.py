@@ -76,7 +76,7 @@ class Load:
     read_interval_ns: int = 7 * MILLISECOND_NS
 
 
-HASTY = Config(
+FAST_CONFIG = Config(
     heartbeat_timeout_ns=100 * MILLISECOND_NS,
     election_timeout_ns=100 * MILLISECOND_NS,
     leader_lease_timeout_ns=50 * MILLISECOND_NS,
@@ -91,8 +91,8 @@ HASTY = Config(
 """A configuration with short timeouts and small limits, so that short runs reach every limit."""
 
 CLOCK_PPM_MAX = 300_000
-"""The largest clock drift that `HASTY` tolerates. A lease of 50 ms must end before an election timeout of 100
-ms on any other clock, so the ratio of two clock rates must stay below 2."""
+"""The largest clock drift that `FAST_CONFIG` tolerates. A lease of 50 ms must end before an election timeout
+of 100 ms on any other clock, so the ratio of two clock rates must stay below 2."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -105,7 +105,7 @@ class Setting:
     """The number of initial non-voters."""
     spares: int = 0
     """The number of empty servers that membership changes may add."""
-    config: Config = HASTY
+    config: Config = FAST_CONFIG
     faults: Faults = Faults()
     load: Load = Load()
 
@@ -114,37 +114,38 @@ Focus = Literal["elections", "commits", "snapshots", "members", "leases"]
 FOCUSES: tuple[Focus, ...] = ("elections", "commits", "snapshots", "members", "leases")
 
 
-def swarm(random: Random, focus: Focus | None = None) -> Setting:
+def draw_swarm_setting(random: Random, focus: Focus | None = None) -> Setting:
     """Draw a setting in which each kind of fault is independently off, rare or common (swarm testing).
 
-    Faults related to `focus` are more likely to be on. The rates suit `HASTY` and runs of about two seconds.
+    Faults related to `focus` are more likely to be on. The rates suit `FAST_CONFIG` and runs of about two
+    seconds.
     """
     focus = focus or random.choice(FOCUSES)
     votes, logs, snapshots, members, leases = (focus == each for each in FOCUSES)
 
-    def maybe(*values: float, common: bool = False) -> float:
+    def draw_rate(*values: float, common: bool = False) -> float:
         """Return one of `values` at random, or 0. With `common`, 0 is less likely."""
         return random.choice(values) if random.random() < (0.8 if common else 0.25) else 0
 
     def interval(*milliseconds: int, common: bool = False) -> int:
-        return int(maybe(*milliseconds, common=common)) * MILLISECOND_NS
+        return int(draw_rate(*milliseconds, common=common)) * MILLISECOND_NS
 
     def power_cuts(record: RecordKind, common: bool) -> list[PowerCut]:
         often = 0.02 if record == "entries" else 0.3
         return [
-            PowerCut(record, "written", maybe(often / 10, often / 3, often, common=common)),
-            PowerCut(record, "synced", maybe(often / 10, often / 3)),
-            PowerCut(record, "sent", maybe(often / 10, often / 3, often, common=common)),
+            PowerCut(record, "written", draw_rate(often / 10, often / 3, often, common=common)),
+            PowerCut(record, "synced", draw_rate(often / 10, often / 3)),
+            PowerCut(record, "sent", draw_rate(often / 10, often / 3, often, common=common)),
         ]
 
     faults = Faults(
-        loss=maybe(0.02, 0.1, common=votes),
-        duplication=maybe(0.05, 0.3, common=snapshots),
+        loss=draw_rate(0.02, 0.1, common=votes),
+        duplication=draw_rate(0.05, 0.3, common=snapshots),
         delay_ns_max=random.choice((2, 2, 10, 25)) * MILLISECOND_NS,
-        late=maybe(0.02, 0.1, common=votes or snapshots),
+        late=draw_rate(0.02, 0.1, common=votes or snapshots),
         sync_ns_max=random.choice((1, 1, 5, 25)) * MILLISECOND_NS,
         apply_ns_max=interval(1, 20, 100),
-        partitions=int(maybe(2, 4, 8, common=leases or logs or members)),
+        partitions=int(draw_rate(2, 4, 8, common=leases or logs or members)),
         crash_interval_ns=interval(3000, 1000, 300, common=votes),
         leader_life_ns_max=interval(500, 150, 30, common=logs or votes or members),
         power_cuts=(
@@ -155,13 +156,13 @@ def swarm(random: Random, focus: Focus | None = None) -> Setting:
         ),
         pause_interval_ns=interval(1500, 500, 250, common=leases),
         membership_interval_ns=interval(300, 100, 20, common=members),
-        membership_at_election=maybe(0.1, 0.3, 1.0, common=members),
+        membership_at_election=draw_rate(0.1, 0.3, 1.0, common=members),
         transfer_interval_ns=interval(700, 200, common=members),
         snapshot_interval_ns=interval(100, 20, 5, common=snapshots),
         clock_ppm_max=random.choice((CLOCK_PPM_MAX,) if leases else (0, 1000, CLOCK_PPM_MAX)),
     )
     config = replace(
-        HASTY,
+        FAST_CONFIG,
         election_timeout_ns=random.choice((100, 400)) * MILLISECOND_NS,
         append_entries_max=random.choice((1, 4, 64)),
         append_in_flight_max=random.choice((1, 3, 16)),

@@ -1,6 +1,6 @@
 """A cluster in virtual time with clients that propose and read, and with faults at random times.
 
-    simulation = Simulation(seed, swarm(Random(seed)))
+    simulation = Simulation(seed, draw_swarm_setting(Random(seed)))
     simulation.run(2000 * MILLISECOND_NS)           checks safety; raises PropertyViolated
     simulation.converge(5000 * MILLISECOND_NS)      then checks liveness
 
@@ -30,7 +30,13 @@ from splitbrain.impl.raft.membership import (
 )
 from splitbrain.impl.raft.messages import Snapshot
 from splitbrain.impl.raft.types import Role
-from splitbrain.impl.simulation.raft.cluster import Checksum, Cluster, Machine, SimulatedServer, address_of
+from splitbrain.impl.simulation.raft.cluster import (
+    ChecksumMachine,
+    Cluster,
+    Machine,
+    SimulatedServer,
+    address_of,
+)
 from splitbrain.impl.simulation.raft.settings import Setting
 
 BACKLOG_MAX = 100
@@ -46,11 +52,11 @@ class Simulation(Cluster):
         setting: Setting,
         *,
         core: type[Raft] = Raft,
-        machine: Callable[[], Machine] = Checksum,
+        machine: Callable[[], Machine] = ChecksumMachine,
     ) -> None:
         super().__init__(seed, setting, core=core, machine=machine)
         self._load = setting.load
-        self._fates = self.stream("fates of leaders")
+        self._leader_faults = self.make_random("fates of leaders")
         self._proposals = 0
         self._requests = 0
 
@@ -68,13 +74,13 @@ class Simulation(Cluster):
         ):
             if interval_ns:
                 self._repeat(interval_ns, self.now_ns + duration_ns, action)
-        random = self.stream("partitions")
+        random = self.make_random("partitions")
         slot_ns = duration_ns // max(1, faults.partitions)
         for number in range(faults.partitions):
             cut_ns = self.now_ns + number * slot_ns + int(random.random() * slot_ns * 0.5)
             heal_ns = cut_ns + int((0.2 + 0.8 * random.random()) * slot_ns * 0.5)
-            self.at(cut_ns, _call, self._partition, random)
-            self.at(heal_ns, _call, self._heal, random)
+            self.schedule(cut_ns, _call, self._partition, random)
+            self.schedule(heal_ns, _call, self._heal, random)
         self.advance(duration_ns)
 
     def _repeat(self, interval_ns: int, end_ns: int, action: Callable[[Random], None]) -> None:
@@ -83,18 +89,18 @@ class Simulation(Cluster):
         The action's name seeds its random generator, so renaming an action changes the runs of all seeds.
         """
 
-        def again(random: Random) -> None:
+        def run_action(random: Random) -> None:
             if self.now_ns < end_ns:
                 action(random)
-                plan()
+                schedule_next()
 
-        def plan() -> None:
-            self.at(self.now_ns + 1 + int(random.random() * 2 * interval_ns), _call, again, random)
+        def schedule_next() -> None:
+            self.schedule(self.now_ns + 1 + int(random.random() * 2 * interval_ns), _call, run_action, random)
 
-        random = self.stream(action.__name__)
-        plan()
+        random = self.make_random(action.__name__)
+        schedule_next()
 
-    def _some_leader(self, random: Random) -> tuple[SimulatedServer, Raft] | None:
+    def _pick_leader(self, random: Random) -> tuple[SimulatedServer, Raft] | None:
         """Return a random server that considers itself leader and may be stale, or None if there is none."""
         leaders = self.leaders()
         return leaders[int(random.random() * len(leaders))] if leaders else None
@@ -102,7 +108,7 @@ class Simulation(Cluster):
     # ---- Clients
 
     def _propose(self, random: Random) -> None:
-        leader = self._some_leader(random)
+        leader = self._pick_leader(random)
         count = 9 if random.random() < 0.25 else 1
         if leader is None:
             return
@@ -116,10 +122,10 @@ class Simulation(Cluster):
                 core.propose(server.machine.command(self._proposals), now_ns)
             except ProposalRefused:
                 break
-        self.pump(server, core)
+        self.run_effects(server, core)
 
     def _read(self, random: Random) -> None:
-        leader = self._some_leader(random)
+        leader = self._pick_leader(random)
         if leader is not None:
             self._read_at(*leader)
 
@@ -128,16 +134,16 @@ class Simulation(Cluster):
             self._requests += 1
             server.reads[self._requests] = self.committed
             core.read_index(self._requests, server.local_ns(self.now_ns))
-            self.pump(server, core)
+            self.run_effects(server, core)
 
     # ---- Faults of servers
 
-    def elected(self, server: SimulatedServer, core: Raft) -> None:
+    def on_elected(self, server: SimulatedServer, core: Raft) -> None:
         """Schedule an early failure of the new leader, and possibly change the membership at once."""
-        faults, random = self.faults, self._fates
+        faults, random = self.faults, self._leader_faults
         if faults.leader_life_ns_max:
             life_ns = int(random.random() * faults.leader_life_ns_max)
-            self.at(self.now_ns + life_ns, self._depose, server, server.life)
+            self.schedule(self.now_ns + life_ns, self._depose, server, server.life)
         if random.random() < faults.membership_at_election:
             self._change_members_at(server, core, random)
 
@@ -146,22 +152,22 @@ class Simulation(Cluster):
         if server.core is None or server.life != life or server.core.role is not Role.LEADER:
             return
         self.reached["leaders deposed"] += 1
-        random = self._fates.random
+        random = self._leader_faults.random
         if random() < 0.5:
             self.lose_power(server, int(random() * (len(server.disk.writing) + 1)))
             return
-        links = [(server.id, other) for other in self.others(server.id)]
+        links = [(server.id, other) for other in self.other_servers(server.id)]
         if random() < 0.7:
-            links += [(other, server.id) for other in self.others(server.id)]
+            links += [(other, server.id) for other in self.other_servers(server.id)]
         self.cut(links)
         duration_ns = int(random() * 4 * self.config.heartbeat_timeout_ns)
-        self.at(self.now_ns + duration_ns, _call, self.mend, links)
+        self.schedule(self.now_ns + duration_ns, _call, self.restore_links, links)
 
     def _crash_some(self, random: Random) -> None:
         """Cut the power of the leader, of one or two random servers, or of all servers."""
         count = random.choice((1, 1, 1, 2, len(self.servers)))
         servers = random.sample(list(self.servers.values()), count)
-        leader = self._some_leader(random)
+        leader = self._pick_leader(random)
         if leader and count == 1 and random.random() < 0.7:
             servers = [leader[0]]
         for server in servers:
@@ -174,13 +180,13 @@ class Simulation(Cluster):
 
     def _pause_one(self, random: Random) -> None:
         """Pause the leader or a random server. Its first input after resuming is a client's read."""
-        leader = self._some_leader(random) if random.random() < 0.5 else None
-        server, core = leader or random.choice(self.live() or [(None, None)])
+        leader = self._pick_leader(random) if random.random() < 0.5 else None
+        server, core = leader or random.choice(self.running_servers() or [(None, None)])
         duration_ns = int(random.random() * 6 * self.config.heartbeat_timeout_ns)
         if server is not None:
             self.reached["pauses"] += 1
             server.resume_ns = self.now_ns + duration_ns
-            self.at(server.resume_ns, self._read_at, server, core)
+            self.schedule(server.resume_ns, self._read_at, server, core)
 
     # ---- Faults of links
 
@@ -195,7 +201,7 @@ class Simulation(Cluster):
             case 2:
                 links = [(a, b) for a in names for b in names if random.random() < 0.25]
             case _:
-                leader = self._some_leader(random)
+                leader = self._pick_leader(random)
                 one = leader[0].id if leader else random.choice(names)
                 deaf = random.random() < 0.5
                 links = [(other, one) if deaf else (one, other) for other in names]
@@ -208,7 +214,7 @@ class Simulation(Cluster):
     # ---- Operator actions
 
     def _change_membership(self, random: Random) -> None:
-        leader = self._some_leader(random)
+        leader = self._pick_leader(random)
         if leader is not None:
             self._change_members_at(*leader, random)
 
@@ -224,10 +230,10 @@ class Simulation(Cluster):
         except ProposalRefused:
             return
         self.reached["membership changes"] += 1
-        self.pump(server, core)
+        self.run_effects(server, core)
 
     def _transfer(self, random: Random) -> None:
-        leader = self._some_leader(random)
+        leader = self._pick_leader(random)
         if leader is not None:
             server, core = leader
             try:
@@ -235,11 +241,11 @@ class Simulation(Cluster):
             except ProposalRefused:
                 return
             self.reached["transfers"] += 1
-            self.pump(server, core)
+            self.run_effects(server, core)
 
     def _snapshot_one(self, random: Random) -> None:
         """Make a random server take a snapshot, unless it has or is writing one that is as recent."""
-        live = self.live()
+        live = self.running_servers()
         if not live:
             return
         server, core = live[int(random.random() * len(live))]

@@ -244,7 +244,7 @@ def test_an_ack_tells_a_coordinate_as_serf_writes_it() -> None:
 )
 def test_what_is_no_coordinate_in_an_ack_is_malformed(payload: bytes, why: str) -> None:
     with pytest.raises(Malformed, match=why):
-        Coordinates("a", random.Random(1)).measured("b", MILLISECOND, payload)
+        Coordinates("a", random.Random(1)).record_ack("b", MILLISECOND, payload)
 
 
 def test_a_pool_learns_its_distances_by_its_probes_and_forgets_who_is_gone() -> None:

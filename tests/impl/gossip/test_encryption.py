@@ -75,8 +75,8 @@ def test_keys_are_exchanged_while_agents_talk() -> None:
     """Each step of a rotation is understood by who has not done it yet."""
     steps = [ring(OLD)]
     steps.append(steps[-1].with_key(NEW))
-    steps.append(steps[-1].using(NEW))
-    steps.append(steps[-1].without(OLD))
+    steps.append(steps[-1].with_primary_key(NEW))
+    steps.append(steps[-1].without_key(OLD))
     assert [step.keys for step in steps] == [(OLD,), (OLD, NEW), (NEW, OLD), (NEW,)]
     for one, next_one in itertools.pairwise(steps):
         assert next_one.decrypt(one.encrypt(TEXT)) == one.decrypt(next_one.encrypt(TEXT)) == TEXT
@@ -88,9 +88,9 @@ def test_a_keyring_refuses_what_would_leave_it_without_a_key() -> None:
     with pytest.raises(KeyRefused, match="16, 24 or 32 bytes"):
         ring(OLD).with_key(b"short")
     with pytest.raises(KeyRefused, match="not in the keyring"):
-        ring(OLD).using(NEW)
+        ring(OLD).with_primary_key(NEW)
     with pytest.raises(KeyRefused, match="primary key"):
-        ring(OLD, NEW).without(OLD)
+        ring(OLD, NEW).without_key(OLD)
     assert "1" not in repr(ring(OLD, NEW)), "it does not show keys"
 
 

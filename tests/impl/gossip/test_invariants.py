@@ -28,10 +28,10 @@ def core() -> Gossip:
 def invariants(core: Gossip) -> GossipInvariants:
     """n1 is watched, and has seen n2 join, whose incarnation has been 3 at most."""
     invariants = GossipInvariants()
-    invariants.started(core)
+    invariants.record_start(core)
     other = Gossip("n2", ADDRESS, {}, LAN, Random(2), 0)
     other._me.incarnation = 3
-    invariants.started(other)
+    invariants.record_start(other)
     invariants.observe(core, [change("joined")])
     return invariants
 
@@ -109,14 +109,16 @@ def test_a_suspicion_lasts_as_long_as_it_was_given_whoever_is_forgotten_meanwhil
     suspicion = Suspicion("n3", expected, shortest, LAN.suspicion_max_timeout_multiplier * shortest, 0)
     trial = SimpleNamespace(suspicion=suspicion, timer=SimpleNamespace(due_ns=suspicion.deadline_ns))
     table = {f"n{number}": SimpleNamespace(changed_ns=0) for number in range(100)}
-    core: Any = SimpleNamespace(name="n1", config=LAN, now_ns=0, _trials={"n2": trial}, _table=table)
+    core: Any = SimpleNamespace(
+        name="n1", config=LAN, now_ns=0, _suspicion_timers={"n2": trial}, _table=table
+    )
     invariants = GossipInvariants()
-    invariants.accused(core, "n2")
+    invariants.check_suspicion(core, "n2")
     core._table = {"n2": table["n2"], "n3": table["n3"]}
-    invariants.accused(core, "n2")
+    invariants.check_suspicion(core, "n2")
     trial.timer.due_ns += 1
     with pytest.raises(PropertyViolated, match="Suspicions End"):
-        invariants.accused(core, "n2")
+        invariants.check_suspicion(core, "n2")
 
 
 def test_an_agents_own_incarnation_does_not_go_back_while_it_runs(
@@ -128,7 +130,7 @@ def test_an_agents_own_incarnation_does_not_go_back_while_it_runs(
     with pytest.raises(PropertyViolated, match="Own Incarnation"):
         invariants.observe(core, [])
     core._me.incarnation = 1
-    invariants.started(core)
+    invariants.record_start(core)
     invariants.observe(core, [])
 
 
@@ -149,18 +151,18 @@ def unnoticed(pool: Pool, incarnation: int) -> None:
 def test_a_sweep_sees_what_was_not_told(wrong: Callable[[Pool], None], name: str) -> None:
     invariants = GossipInvariants()
     pool = Pool(1)
-    names = pool.start_joined(3, invariants.watching(Gossip))
+    names = pool.start_joined(3, invariants.instrument(Gossip))
     for each in names:
-        invariants.sweep(pool.core(each))
+        invariants.check_all_members(pool.core(each))
     wrong(pool)
     with pytest.raises(PropertyViolated, match=name):
-        invariants.sweep(pool.core("n1"))
+        invariants.check_all_members(pool.core("n1"))
 
 
 @pytest.mark.parametrize("seed", range(4))
 def test_nothing_is_wrong_in_a_pool_under_faults(seed: int) -> None:
     invariants = GossipInvariants()
-    core = invariants.watching(Gossip)
+    core = invariants.instrument(Gossip)
     pool = Pool(seed)
     names = pool.start_joined(7, core)
     random = Random(seed)
@@ -184,6 +186,6 @@ def test_nothing_is_wrong_in_a_pool_under_faults(seed: int) -> None:
                 pool.join(name, next(other for other in names if other != name))
         pool.run(10 * SECOND)
         for name in names:
-            invariants.sweep(pool.core(name))
+            invariants.check_all_members(pool.core(name))
     assert invariants.violation is None
     assert pool.changes("failed")

@@ -173,7 +173,7 @@ def test_a_tick_does_not_cost_more_in_a_larger_pool() -> None:
     looked_at = 0
     for number in range(5000):
         host = bytes((10, 1, number >> 8, number & 255))
-        core._alive(Alive(1, f"x{number}", host, 7946, b"\xff\x80", (1, 5, 2, 2, 5, 5)))
+        core._handle_alive(Alive(1, f"x{number}", host, 7946, b"\xff\x80", (1, 5, 2, 2, 5, 5)))
 
     def wanted(node: object) -> bool:
         nonlocal looked_at
@@ -269,17 +269,17 @@ class NeverRefutes(Gossip):
 
 
 class NoIndirectProbes(Gossip):
-    def _indirect_probe(self, probe: _Probe) -> None:
+    def _send_indirect_pings(self, probe: _Probe) -> None:
         pass
 
 
 class PushPullBuries(Gossip):
     def _merge_dead(self, state: NodeState) -> None:
-        self._dead(Dead(state.incarnation, state.name, self.name))
+        self._handle_dead(Dead(state.incarnation, state.name, self.name))
 
 
 class EqualAliveClears(Gossip):
-    def _alive_is_news(self, node: Node, news: Alive) -> bool:
+    def _is_newer_alive(self, node: Node, news: Alive) -> bool:
         return news.incarnation >= node.incarnation
 
 

@@ -17,7 +17,7 @@ from splitbrain.impl.gossip import (
     queries,
     wire,
 )
-from splitbrain.impl.gossip.serf import acquaint
+from splitbrain.impl.gossip.serf import join_instantly
 
 ASKER = ("127.0.0.9", 7946)
 
@@ -69,7 +69,7 @@ def test_who_is_not_meant_passes_it_on_all_the_same() -> None:
 @pytest.mark.parametrize("which", [b"\x07", b"\x00\xc3", tag("role", "(")])
 def test_a_filter_that_makes_no_sense_is_malformed(which: bytes) -> None:
     with pytest.raises(Malformed):
-        queries.is_for(queries.decode(asked(1, 1, which)), "n1", {})
+        queries.passes_filters(queries.decode(asked(1, 1, which)), "n1", {})
     assert acks(agent(), asked(1, 1, which)) == 0
 
 
@@ -85,7 +85,7 @@ class Pool:
             )
             for number in range(1, count + 1)
         }
-        acquaint([*self.cores.values()])
+        join_instantly([*self.cores.values()])
         self.answers: list[Answers] = []
 
     def run(self, seconds: int) -> None:

@@ -65,9 +65,9 @@ def test_a_push_pull_that_tells_nothing_new_is_neither_written_nor_read_anew() -
     """Else each would cost much more than it does for every member that there is."""
     pool = _pool(6)
     pool.run(30 * SECOND)
-    before = wire.encode_node_state.cache_info().misses, wire._remembered.cache_info().misses
+    before = wire.encode_node_state.cache_info().misses, wire._decode_node_state_cached.cache_info().misses
     pool.run(60 * SECOND)
-    after = wire.encode_node_state.cache_info().misses, wire._remembered.cache_info().misses
+    after = wire.encode_node_state.cache_info().misses, wire._decode_node_state_cached.cache_info().misses
     assert before == after
 
 

@@ -269,7 +269,7 @@ def test_only_members_of_ordinary_length_are_remembered() -> None:
     """A peer could else fill the memory with fields that nobody knows."""
     state = wire.NodeState("n1", bytes((10, 0, 0, 1)), 8301, b"", 1, wire.State.ALIVE, (1, 5, 2, 2, 5, 4))
     short = wire.encode_node_state(state)
-    fields = msgpack.unpackb(short, raw=True) | {b"Unknown": b"x" * wire.NODE_STATE_BYTES_REMEMBERED}
+    fields = msgpack.unpackb(short, raw=True) | {b"Unknown": b"x" * wire.CACHED_NODE_BYTES_MAX}
     long = msgpack.packb(fields, use_bin_type=False)
     assert wire.decode_node_state(long) == wire.decode_node_state(short) == state
     assert wire.decode_node_state(short) is wire.decode_node_state(short)

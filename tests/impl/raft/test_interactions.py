@@ -117,7 +117,7 @@ class Script:
     def do_start(self, name: str) -> None:
         disk = self.disks.setdefault(name, Disk(CONFIG.trailing_entries))
         random = FixedRandom(int(name) / 10)
-        self.cores[name] = Raft(name, CONFIG, disk.restored(), random, self.now_ns)
+        self.cores[name] = Raft(name, CONFIG, disk.read_state(), random, self.now_ns)
 
     # Example: crash 1        lose what is not synced
     def do_crash(self, name: str) -> None:

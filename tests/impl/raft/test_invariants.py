@@ -21,7 +21,12 @@ from splitbrain.impl.raft import (
 )
 from splitbrain.impl.raft.types import MILLISECOND_NS
 from splitbrain.impl.simulation.raft.cluster import Cluster
-from splitbrain.impl.simulation.raft.cores import follower, leader, members, settle
+from splitbrain.impl.simulation.raft.cores import (
+    drain_messages,
+    make_configuration,
+    make_follower,
+    make_leader,
+)
 from splitbrain.impl.simulation.raft.invariants import PropertyViolated, RaftInvariants
 from splitbrain.impl.simulation.raft.settings import Setting
 
@@ -34,7 +39,7 @@ def cluster() -> Cluster:
     server = cluster.servers[cluster.leader().id]
     for number in range(5):
         cluster.leader().propose(b"%d" % number, server.local_ns(cluster.now_ns))
-    cluster.pump(server, cluster.leader())
+    cluster.run_effects(server, cluster.leader())
     cluster.advance(500 * MILLISECOND_NS)
     assert cluster.committed >= 6
     assert all(other.applied_index == cluster.committed for other in cluster.servers.values())
@@ -42,7 +47,7 @@ def cluster() -> Cluster:
 
 
 def follower_of(cluster: Cluster) -> Raft:
-    core = cluster.servers[cluster.others(cluster.leader().id)[0]].core
+    core = cluster.servers[cluster.other_servers(cluster.leader().id)[0]].core
     assert core is not None
     return core
 
@@ -125,7 +130,7 @@ def go_back_in_terms(cluster: Cluster) -> Raft:
 
 def use_another_configuration(cluster: Cluster) -> Raft:
     core = follower_of(cluster)
-    core.configuration = members("1", "2")
+    core.configuration = make_configuration("1", "2")
     return core
 
 
@@ -183,7 +188,7 @@ def test_a_violation_names_servers_term_index_and_both_values(cluster: Cluster) 
 def test_an_observation_of_every_server_at_any_time_finds_nothing_in_a_good_cluster(cluster: Cluster) -> None:
     for _ in range(100):
         cluster.advance(MILLISECOND_NS)
-        for _, core in cluster.live():
+        for _, core in cluster.running_servers():
             cluster.invariants.observe(core)
     assert cluster.invariants.violation is None
 
@@ -191,18 +196,18 @@ def test_an_observation_of_every_server_at_any_time_finds_nothing_in_a_good_clus
 def test_a_server_that_leads_a_term_again_after_a_restart_is_seen() -> None:
     """It must have voted for itself twice, and may have told others another log."""
     invariants = RaftInvariants()
-    lives = [follower("1"), follower("1")]
+    lives = [make_follower("1"), make_follower("1")]
     for core in lives:
-        leader(core)
-    invariants.started(lives[0])
-    invariants.stopped("1")
+        make_leader(core)
+    invariants.record_start(lives[0])
+    invariants.record_stop("1")
     with pytest.raises(PropertyViolated, match="again after a restart"):
-        invariants.started(lives[1])
+        invariants.record_start(lives[1])
 
 
 def voter(invariants: RaftInvariants) -> Raft:
     """A server in term 1 that knows of no vote, as after a restart, long after it heard a leader."""
-    core = follower("1", core=invariants.watching(Raft))
+    core = make_follower("1", core=invariants.instrument(Raft))
     core.leader_contact_ns = -NEVER_NS
     return core
 
@@ -212,7 +217,7 @@ def test_a_vote_that_others_were_told_of_and_the_disk_was_not_is_seen_when_there
     core = voter(invariants)
     core.receive(RequestVote("2", "1", 2, 0, 0, False), 0)
     core.synced(core.take().batch, 0)
-    invariants.stopped("1")
+    invariants.record_stop("1")
     core = voter(invariants)
     core.receive(RequestVote("3", "1", 2, 0, 0, False), 0)
     batch = core.take().batch
@@ -227,7 +232,7 @@ def test_a_vote_that_nobody_was_told_of_may_be_forgotten() -> None:
     core = voter(invariants)
     core.receive(RequestVote("2", "1", 2, 0, 0, False), 0)
     core.take()  # and the power fails before that is on disk
-    invariants.stopped("1")
+    invariants.record_stop("1")
     core = voter(invariants)
     core.receive(RequestVote("3", "1", 2, 0, 0, False), 0)
     core.synced(core.take().batch, 0)
@@ -243,7 +248,7 @@ def test_a_server_that_has_answered_a_leader_and_forgotten_its_term_is_seen(is_s
     batch = core.take().batch
     if is_synced:
         core.synced(batch, 0)
-    invariants.stopped("1")
+    invariants.record_stop("1")
     with pytest.raises(PropertyViolated, match="Answered Terms Stay") if is_synced else nullcontext():
         voter(invariants)
 
@@ -251,15 +256,15 @@ def test_a_server_that_has_answered_a_leader_and_forgotten_its_term_is_seen(is_s
 def applied(*entries: Entry) -> RaftInvariants:
     """Server 1 has applied all of the log, servers 2 and 3 the given entries."""
     invariants = RaftInvariants()
-    cores = [follower(name, log=(1, 1, 1)) for name in "123"]
+    cores = [make_follower(name, log=(1, 1, 1)) for name in "123"]
     for core in cores:
-        invariants.started(core)
+        invariants.record_start(core)
         core.commit_index = 3
         invariants.observe(core)
     for entry in cores[0].log.slice(1, 3):
-        invariants.applied("1", entry)
+        invariants.check_applied("1", entry)
     for entry in entries:
-        invariants.applied("2", entry)
+        invariants.check_applied("2", entry)
     return invariants
 
 
@@ -278,25 +283,25 @@ def test_nothing_is_left_out_when_entries_are_applied() -> None:
 
 def test_after_a_snapshot_applying_goes_on_behind_it() -> None:
     invariants = applied()
-    invariants.loaded("2", 2)
-    invariants.applied("2", Entry(3, 1, int(EntryKind.COMMAND), b"3"))
+    invariants.record_snapshot_load("2", 2)
+    invariants.check_applied("2", Entry(3, 1, int(EntryKind.COMMAND), b"3"))
     with pytest.raises(PropertyViolated, match="State Machine Safety"):
-        invariants.applied("2", Entry(3, 1, int(EntryKind.COMMAND), b"3"))
+        invariants.check_applied("2", Entry(3, 1, int(EntryKind.COMMAND), b"3"))
 
 
 def test_states_after_the_same_entry_are_equal() -> None:
     invariants = applied()
-    invariants.state("1", 3, b"digest")
-    invariants.state("2", 3, b"digest")
+    invariants.check_state("1", 3, b"digest")
+    invariants.check_state("2", 3, b"digest")
     with pytest.raises(PropertyViolated, match="Equal States"):
-        invariants.state("2", 3, b"other")
+        invariants.check_state("2", 3, b"other")
 
 
 def test_a_read_is_not_older_than_its_question() -> None:
     invariants = applied()
-    invariants.read("1", invariants.committed_index, 3)
+    invariants.check_read("1", invariants.committed_index, 3)
     with pytest.raises(PropertyViolated, match="Linearizable Read"):
-        invariants.read("1", invariants.committed_index, 2)
+        invariants.check_read("1", invariants.committed_index, 2)
 
 
 def test_a_lease_that_outlives_its_leaders_time_is_seen() -> None:
@@ -307,14 +312,14 @@ def test_a_lease_that_outlives_its_leaders_time_is_seen() -> None:
             return self.role is Role.LEADER
 
     invariants = RaftInvariants(clock=lambda server: now_ns)
-    old = follower("1", core=Sure)
-    leader(old)
-    settle(old)
-    invariants.started(old)
-    new = follower("2", term=2)
-    leader(new)
+    old = make_follower("1", core=Sure)
+    make_leader(old)
+    drain_messages(old)
+    invariants.record_start(old)
+    new = make_follower("2", term=2)
+    make_leader(new)
     with pytest.raises(PropertyViolated, match="Leader Lease"):
-        invariants.started(new)
+        invariants.record_start(new)
 
 
 def test_a_lease_for_reads_of_a_leader_that_has_not_applied_what_was_acknowledged_is_seen() -> None:
@@ -326,15 +331,15 @@ def test_a_lease_for_reads_of_a_leader_that_has_not_applied_what_was_acknowledge
 
     for core, seen in ((Raft, False), (Hasty, True)):
         invariants = RaftInvariants()
-        old = follower("1", log=(1, 1))
-        invariants.started(old)
+        old = make_follower("1", log=(1, 1))
+        invariants.record_start(old)
         old.commit_index = 2
         invariants.observe(old)
-        new = follower("2", log=(1, 1), core=core)
-        leader(new)
-        settle(new)
+        new = make_follower("2", log=(1, 1), core=core)
+        make_leader(new)
+        drain_messages(new)
         with pytest.raises(PropertyViolated, match="Lease Reads") if seen else nullcontext():
-            invariants.started(new)
+            invariants.record_start(new)
 
 
 def test_a_snapshot_of_what_nobody_has_committed_is_seen(cluster: Cluster) -> None:
@@ -348,32 +353,32 @@ def test_a_snapshot_of_what_nobody_has_committed_is_seen(cluster: Cluster) -> No
 
 def test_a_snapshot_is_taken_on_trust_only_at_the_beginning() -> None:
     invariants = RaftInvariants()
-    snapshot = Snapshot(7, 1, members("1", "2", "3"), b"")
+    snapshot = Snapshot(7, 1, make_configuration("1", "2", "3"), b"")
     cores = []
     for name in "12":
-        core = follower(name)
+        core = make_follower(name)
         core.log.reset(7, 1, 0)
         core.commit_index = core.applied_index = snapshot.index
         cores.append(core)
-    invariants.started(cores[0])
+    invariants.record_start(cores[0])
     assert invariants.committed_index == 7
-    invariants.started(cores[1])
-    late = follower("3")
+    invariants.record_start(cores[1])
+    late = make_follower("3")
     late.log.reset(9, 1, 0)
     late.commit_index = late.applied_index = 9
     with pytest.raises(PropertyViolated, match="no server had committed"):
-        invariants.started(late)
+        invariants.record_start(late)
 
 
 def test_watching_reports_starts_inputs_and_what_is_applied() -> None:
     invariants = RaftInvariants()
-    core = follower(configuration=members("1"), core=invariants.watching(Raft))
-    leader(core)
-    settle(core)
+    core = make_follower(configuration=make_configuration("1"), core=invariants.instrument(Raft))
+    make_leader(core)
+    drain_messages(core)
     assert invariants.leaders == {core.term: "1"}
     assert invariants.committed_index == core.last_index == 1
     with pytest.raises(PropertyViolated, match="after 1"):
-        invariants.applied("1", Entry(1, core.term, int(EntryKind.NOOP), b""))
+        invariants.check_applied("1", Entry(1, core.term, int(EntryKind.NOOP), b""))
     assert type(core).__name__ == "Raft"
     assert isinstance(core, Raft)
 
@@ -383,8 +388,8 @@ def test_an_observation_costs_no_more_with_a_longer_log() -> None:
     looked_at = []
     for length in (10, 1000):
         invariants = RaftInvariants()
-        core = follower(log=(1,) * length)
-        invariants.started(core)
+        core = make_follower(log=(1,) * length)
+        invariants.record_start(core)
         core.log.append(Entry(length + 1, 1, int(EntryKind.COMMAND), b""))
         slices: list[tuple[int, int]] = []
         original = core.log.slice

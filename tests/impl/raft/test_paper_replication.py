@@ -17,7 +17,12 @@ from splitbrain.impl.raft import (
     Role,
 )
 from splitbrain.impl.raft.progress import ProgressState
-from splitbrain.impl.simulation.raft.cores import follower, leader, members, settle
+from splitbrain.impl.simulation.raft.cores import (
+    drain_messages,
+    make_configuration,
+    make_follower,
+    make_leader,
+)
 from splitbrain.impl.simulation.raft.settings import Faults, Setting
 from splitbrain.impl.simulation.raft.simulation import Simulation
 
@@ -41,7 +46,7 @@ def terms_of(raft: Raft) -> list[int]:
 
 def accepted(raft: Raft) -> int | None:
     """The index acknowledged by the only answer, or None if it refuses."""
-    (reply,) = settle(raft)
+    (reply,) = drain_messages(raft)
     assert isinstance(reply, AppendReply)
     return None if reply.rejected else reply.index
 
@@ -56,9 +61,9 @@ def acknowledge(raft: Raft, source: str, index: int) -> None:
 def test_the_leader_appends_a_command_and_sends_it_in_parallel_to_all_others() -> None:
     """5.3: "The leader appends the command to its log as a new entry, then issues AppendEntries RPCs in
     parallel to each of the other servers to replicate the entry." """
-    raft = follower()
-    now_ns = leader(raft)
-    settle(raft)
+    raft = make_follower()
+    now_ns = make_leader(raft)
+    drain_messages(raft)
     index = raft.propose(b"command", now_ns)
     effects = raft.take()
     assert effects.entries == (Entry(index, 2, EntryKind.COMMAND, b"command"),)
@@ -70,9 +75,9 @@ def test_the_leader_appends_a_command_and_sends_it_in_parallel_to_all_others() -
 
 def test_proposals_between_two_takes_share_a_message_and_a_sync() -> None:
     """10.2.2 of the thesis: batching."""
-    raft = follower()
-    now_ns = leader(raft)
-    settle(raft)
+    raft = make_follower()
+    now_ns = make_leader(raft)
+    drain_messages(raft)
     for _ in range(64):
         raft.propose(b"command", now_ns)
     effects = raft.take()
@@ -83,37 +88,37 @@ def test_entries_are_sent_without_waiting_for_answers_up_to_the_limit() -> None:
     """10.2.2 of the thesis: pipelining. the leader sends its next AppendEntries before its previous one is
     acknowledged, assuming that it succeeds."""
     config = Config(append_in_flight_max=3)
-    raft = follower(config=config)
-    now_ns = leader(raft)
-    settle(raft)
+    raft = make_follower(config=config)
+    now_ns = make_leader(raft)
+    drain_messages(raft)
     sent = []
     for _ in range(5):
         raft.propose(b"command", now_ns)
-        sent.append(len(settle(raft)))
+        sent.append(len(drain_messages(raft)))
     assert sent == [2, 2, 0, 0, 0]  # The no-op is the first of three.
     acknowledge(raft, "2", 1)
-    (message,) = settle(raft)
+    (message,) = drain_messages(raft)
     assert isinstance(message, AppendEntries)
     assert (message.target, [e.index for e in message.entries]) == ("2", [4, 5, 6])
 
 
 def test_a_message_holds_no_more_than_the_limits_allow() -> None:
     config = Config(append_entries_max=3, append_bytes_max=10)
-    raft = follower(configuration=members("1", "2"), config=config)
-    now_ns = leader(raft)
-    settle(raft)
+    raft = make_follower(configuration=make_configuration("1", "2"), config=config)
+    now_ns = make_leader(raft)
+    drain_messages(raft)
     for size in (1, 1, 1, 1, 6, 6, 99):
         raft.propose(b"x" * size, now_ns)
-    batches = [[len(e.data) for e in m.entries] for m in settle(raft) if isinstance(m, AppendEntries)]
+    batches = [[len(e.data) for e in m.entries] for m in drain_messages(raft) if isinstance(m, AppendEntries)]
     assert batches == [[1, 1, 1], [1, 6], [6], [99]]
 
 
 def test_an_entry_is_committed_once_it_is_on_a_majority() -> None:
     """5.3: "A log entry is committed once the leader that created the entry has replicated it on a majority
     of the servers." """
-    raft = follower(configuration=members("1", "2", "3", "4", "5"))
-    leader(raft)
-    settle(raft)
+    raft = make_follower(configuration=make_configuration("1", "2", "3", "4", "5"))
+    make_leader(raft)
+    drain_messages(raft)
     acknowledge(raft, "2", 1)
     assert raft.commit_index == 0
     acknowledge(raft, "3", 1)
@@ -124,16 +129,16 @@ def test_an_entry_is_committed_once_it_is_on_a_majority() -> None:
 def test_the_leader_counts_itself_only_for_what_it_has_on_disk() -> None:
     """10.2.1 of the thesis: the leader may even commit an entry before it has been written to its own
     disk, if a majority of followers have written it to their disks - and not otherwise."""
-    raft = follower()
-    leader(raft)
+    raft = make_follower()
+    make_leader(raft)
     effects = raft.take()
     acknowledge(raft, "2", 1)
     assert raft.commit_index == 0
     raft.synced(effects.batch, raft._now_ns)
     assert raft.commit_index == 1
 
-    raft = follower()
-    leader(raft)
+    raft = make_follower()
+    make_leader(raft)
     raft.take()
     acknowledge(raft, "2", 1)
     acknowledge(raft, "3", 1)
@@ -143,9 +148,9 @@ def test_the_leader_counts_itself_only_for_what_it_has_on_disk() -> None:
 def test_committing_an_entry_commits_all_before_it() -> None:
     """5.3: "This also commits all preceding entries in the leader's log, including entries created by
     previous leaders." """
-    raft = follower(term=2, log=(1, 2, 2))
-    leader(raft)
-    settle(raft)
+    raft = make_follower(term=2, log=(1, 2, 2))
+    make_leader(raft)
+    drain_messages(raft)
     acknowledge(raft, "3", 4)
     assert [e.index for e in raft.take().apply] == [1, 2, 3, 4]
 
@@ -154,43 +159,43 @@ def test_followers_learn_of_commits_from_the_next_message() -> None:
     """5.3: "The leader keeps track of the highest index it knows to be committed, and it includes that
     index in future AppendEntries RPCs (including heartbeats) so that the other servers eventually find
     out." """
-    raft = follower()
-    now_ns = leader(raft)
-    settle(raft)
+    raft = make_follower()
+    now_ns = make_leader(raft)
+    drain_messages(raft)
     acknowledge(raft, "2", 1)
     raft.tick(raft.deadline_ns)
     assert raft._now_ns - now_ns == Config().commit_timeout_ns
-    assert [m.commit_index for m in settle(raft) if isinstance(m, AppendEntries)] == [1, 1]
+    assert [m.commit_index for m in drain_messages(raft) if isinstance(m, AppendEntries)] == [1, 1]
 
 
 def test_a_slow_follower_is_tried_until_it_has_all_entries() -> None:
     """5.3: "If followers crash or run slowly, or if network packets are lost, the leader retries
     AppendEntries RPCs indefinitely (even after it has responded to the client) until all followers
     eventually store all log entries." """
-    raft = follower()
-    leader(raft)
-    settle(raft)
+    raft = make_follower()
+    make_leader(raft)
+    drain_messages(raft)
     for _ in range(30):
         raft.tick(raft.deadline_ns)
         acknowledge(raft, "2", 1)
-        settle(raft)
+        drain_messages(raft)
     acknowledge(raft, "3", 0)
-    (message,) = settle(raft)
+    (message,) = drain_messages(raft)
     assert isinstance(message, AppendEntries)
     assert (message.target, message.entries[0].index) == ("3", 1)
 
 
 def test_a_silent_follower_gets_no_entries_until_it_answers() -> None:
     """Sending on in the hope that all arrives is for followers that answer."""
-    raft = follower()
-    now_ns = leader(raft)
-    settle(raft)
+    raft = make_follower()
+    now_ns = make_leader(raft)
+    drain_messages(raft)
     while raft._now_ns < now_ns + 2 * Config().heartbeat_timeout_ns:
         raft.tick(raft.deadline_ns)
         acknowledge(raft, "2", raft.last_index)
-        settle(raft)
+        drain_messages(raft)
     raft.propose(b"command", raft._now_ns)
-    assert [m.target for m in settle(raft)] == ["2"]
+    assert [m.target for m in drain_messages(raft)] == ["2"]
     assert raft.progress["3"].state is ProgressState.PROBE
 
 
@@ -200,7 +205,7 @@ def test_a_silent_follower_gets_no_entries_until_it_answers() -> None:
 def test_a_follower_refuses_entries_that_do_not_follow_its_log() -> None:
     """5.3: "If the follower does not find an entry in its log with the same index and term, then it refuses
     the new entries." """
-    raft = follower(log=(1, 1), term=2)
+    raft = make_follower(log=(1, 1), term=2)
     for previous in ((3, 1), (2, 2)):
         raft.receive(append(2, previous, 2), LATER)
         assert accepted(raft) is None
@@ -210,7 +215,7 @@ def test_a_follower_refuses_entries_that_do_not_follow_its_log() -> None:
 def test_conflicting_entries_are_replaced_by_the_leaders() -> None:
     """5.3: "conflicting entries in follower logs will be overwritten with entries from the leader's log";
     Figure 2: "delete the existing entry and all that follow it"."""
-    raft = follower(log=(1, 2, 2, 2), term=3)
+    raft = make_follower(log=(1, 2, 2, 2), term=3)
     raft.receive(append(3, (1, 1), 3), LATER)
     effects = raft.take()
     assert terms_of(raft) == [1, 3]
@@ -220,7 +225,7 @@ def test_conflicting_entries_are_replaced_by_the_leaders() -> None:
 def test_an_old_message_does_not_truncate_what_came_after_it() -> None:
     """Figure 2: "If an existing entry conflicts with a new one (same index but different terms), delete" -
     and only then: messages may be late or double."""
-    raft = follower(log=(1, 1, 1, 1))
+    raft = make_follower(log=(1, 1, 1, 1))
     raft.receive(append(1, (1, 1), 1), LATER)
     assert (accepted(raft), terms_of(raft)) == (2, [1, 1, 1, 1])
 
@@ -243,15 +248,15 @@ def test_the_leader_makes_every_log_of_figure_7_equal_its_own(name: str) -> None
     follower's log after that point, and send the follower all of the leader's entries after that point"; "if
     desired, the protocol can be optimized to reduce the number of rejected AppendEntries RPCs": at most one
     per term in conflict."""
-    ahead = follower("1", term=7, log=FIGURE_7_LEADER)
-    behind = follower("2", term=7, log=FIGURE_7[name])
-    now_ns = leader(ahead)
+    ahead = make_follower("1", term=7, log=FIGURE_7_LEADER)
+    behind = make_follower("2", term=7, log=FIGURE_7[name])
+    now_ns = make_leader(ahead)
     rejections = 0
     for _ in range(20):
-        for message in settle(ahead):
+        for message in drain_messages(ahead):
             if message.target == "2":
                 behind.receive(message, now_ns)
-        for message in settle(behind):
+        for message in drain_messages(behind):
             rejections += isinstance(message, AppendReply) and message.rejected
             ahead.receive(message, now_ns)
     assert terms_of(behind) == [*FIGURE_7_LEADER, 8]
@@ -260,7 +265,7 @@ def test_the_leader_makes_every_log_of_figure_7_equal_its_own(name: str) -> None
 
 def test_an_acknowledgement_waits_for_the_disk() -> None:
     """Figure 2: log[] is "updated on stable storage before responding to RPCs"."""
-    raft = follower()
+    raft = make_follower()
     raft.receive(append(1, (0, 0), 1, 1), LATER)
     effects = raft.take()
     assert not effects.send_now
@@ -271,7 +276,7 @@ def test_an_acknowledgement_waits_for_the_disk() -> None:
 def test_the_first_answer_to_a_leader_waits_until_its_term_is_on_disk(previous_index: int) -> None:
     """Figure 2: currentTerm is "updated on stable storage before responding to RPCs". The leader's lease
     counts on it, whatever the answer is. Later answers wait for nothing."""
-    raft = follower(term=1)
+    raft = make_follower(term=1)
     message = AppendEntries("2", "1", 2, previous_index, 1 if previous_index else 0, (), 0, 1, 0)
     raft.receive(message, 1)
     first = raft.take()
@@ -284,7 +289,7 @@ def test_the_first_answer_to_a_leader_waits_until_its_term_is_on_disk(previous_i
 
 def test_a_heartbeat_is_answered_at_once_for_what_is_on_disk() -> None:
     """Reads and leases need not wait for a disk; what is claimed must still be true."""
-    raft = follower()
+    raft = make_follower()
     raft.receive(append(1, (0, 0), 1, 1), LATER)
     first = raft.take()
     raft.receive(append(1, (2, 1)), LATER)
@@ -296,7 +301,7 @@ def test_a_heartbeat_is_answered_at_once_for_what_is_on_disk() -> None:
 
 def test_what_was_truncated_is_not_on_disk_when_its_write_completes() -> None:
     """The write of a suffix that was replaced meanwhile says nothing about its replacement."""
-    raft = follower(log=(1,))
+    raft = make_follower(log=(1,))
     raft.receive(append(1, (1, 1), 1, 1), LATER)
     old = raft.take()
     raft.receive(append(3, (1, 1), 3, 3), LATER)
@@ -313,7 +318,7 @@ def test_a_follower_applies_what_it_learns_is_committed_and_has() -> None:
     """Figure 2: "If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last new
     entry)".
     """
-    raft = follower(log=(1, 1, 2), term=2)
+    raft = make_follower(log=(1, 1, 2), term=2)
     raft.receive(append(2, (1, 1), commit=3), LATER)
     assert [e.index for e in raft.take().apply] == [1]
     raft.receive(append(2, (1, 1), 1, commit=3), LATER)
@@ -322,19 +327,19 @@ def test_a_follower_applies_what_it_learns_is_committed_and_has() -> None:
 
 def test_a_committed_entry_is_never_replaced() -> None:
     """5.4 (State Machine Safety): a leader that wants to is not one."""
-    raft = follower(log=(1, 1))
+    raft = make_follower(log=(1, 1))
     raft.receive(append(1, (2, 1), commit=2), LATER)
     with pytest.raises(InvariantViolation, match=r"committed entry 2 of term 1 is replaced.*committed 2"):
         raft.receive(append(2, (1, 1), 2), LATER)
-    raft = follower(log=(1, 1))
+    raft = make_follower(log=(1, 1))
     raft.receive(append(1, (2, 1), commit=2), LATER)
     with pytest.raises(InvariantViolation, match="has term 2 at the committed entry 2 of term 1"):
         raft.receive(append(2, (2, 2), 2), LATER)
 
 
 def test_a_follower_that_acknowledges_what_was_never_sent_is_an_invariant_violation() -> None:
-    raft = follower()
-    leader(raft)
+    raft = make_follower()
+    make_leader(raft)
     with pytest.raises(InvariantViolation, match="2 acknowledged entry 99"):
         acknowledge(raft, "2", 99)
 
@@ -342,7 +347,7 @@ def test_a_follower_that_acknowledges_what_was_never_sent_is_an_invariant_violat
 def test_only_the_leader_takes_proposals_and_others_name_it() -> None:
     """8: "the server will reject the client's request and supply information about the most recent leader it
     has heard from"."""
-    raft = follower()
+    raft = make_follower()
     with pytest.raises(NotLeader) as refusal:
         raft.propose(b"", LATER)
     assert refusal.value.leader is None
@@ -359,9 +364,9 @@ def test_only_entries_of_the_own_term_are_committed_by_counting() -> None:
     """5.4.2: "Raft never commits log entries from previous terms by counting replicas. Only log entries from
     the leader's current term are committed by counting replicas; once an entry from the current term has been
     committed in this way, then all prior entries are committed indirectly" (Figure 8)."""
-    raft = follower(term=3, log=(1, 2))
-    leader(raft)
-    settle(raft)
+    raft = make_follower(term=3, log=(1, 2))
+    make_leader(raft)
+    drain_messages(raft)
     acknowledge(raft, "2", 2)
     acknowledge(raft, "3", 2)
     assert raft.commit_index == 0
@@ -371,8 +376,8 @@ def test_only_entries_of_the_own_term_are_committed_by_counting() -> None:
 
 def test_a_leader_never_changes_its_own_log_but_at_the_end() -> None:
     """5.3 (Leader Append-Only): "a leader never overwrites or deletes entries in its log"."""
-    raft = follower(term=3, log=(1, 2))
-    now_ns = leader(raft)
+    raft = make_follower(term=3, log=(1, 2))
+    now_ns = make_leader(raft)
     raft.receive(append(3, (0, 0), 3, 3), now_ns)
     assert (raft.role, terms_of(raft)) == (Role.LEADER, [1, 2, 4])
 

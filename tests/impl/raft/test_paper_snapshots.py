@@ -23,10 +23,15 @@ from splitbrain.impl.raft import (
     encode_configuration,
 )
 from splitbrain.impl.raft.progress import ProgressState
-from splitbrain.impl.simulation.raft.cores import follower, leader, members, settle
+from splitbrain.impl.simulation.raft.cores import (
+    drain_messages,
+    make_configuration,
+    make_follower,
+    make_leader,
+)
 
 LATER = 10 * Config().heartbeat_timeout_ns
-THREE = members("1", "2", "3")
+THREE = make_configuration("1", "2", "3")
 
 
 def chunk(
@@ -37,11 +42,11 @@ def chunk(
 
 def committed(length: int, config: Config) -> tuple[Raft, int]:
     """A leader whose log of `length` entries is committed and applied; "3" has nothing of it."""
-    raft = follower(term=1, log=(1,) * (length - 1), config=config)
-    now_ns = leader(raft)
-    settle(raft)
+    raft = make_follower(term=1, log=(1,) * (length - 1), config=config)
+    now_ns = make_leader(raft)
+    drain_messages(raft)
     raft.receive(AppendReply("2", "1", raft.term, rejected=False, index=length), now_ns)
-    settle(raft)
+    drain_messages(raft)
     raft.applied(length)
     return raft, now_ns
 
@@ -58,8 +63,8 @@ def test_what_a_snapshot_covers_is_dropped_but_for_trailing_entries() -> None:
 
 def test_a_snapshot_holds_the_configuration_as_of_its_index() -> None:
     """7: "the snapshot also includes the latest configuration in the log as of last included index"."""
-    four = members("1", "2", "3", "4")
-    raft = follower(term=1, log=(1, 1))
+    four = make_configuration("1", "2", "3", "4")
+    raft = make_follower(term=1, log=(1, 1))
     entry = Entry(3, 1, int(EntryKind.CONFIGURATION), encode_configuration(four))
     raft.receive(AppendEntries("2", "1", 1, 2, 1, (entry,), 3, 0, 0), LATER)
     assert [raft.configuration_at(index) for index in (1, 2, 3)] == [THREE, THREE, four]
@@ -81,10 +86,10 @@ def test_the_leader_sends_a_snapshot_when_what_comes_next_is_dropped() -> None:
     raft, now_ns = committed(10, Config(trailing_entries=0, snapshot_chunk_bytes=3))
     raft.compact(Snapshot(9, 1, THREE, b"the state"))
     raft.receive(AppendReply("3", "1", raft.term, rejected=True, index=9, hint_index=0), now_ns)
-    empty = follower("3", term=1)
+    empty = make_follower("3", term=1)
     received = b""
     for _ in range(12):
-        for message in settle(raft):
+        for message in drain_messages(raft):
             if message.target == "3":
                 empty.receive(message, now_ns)
         while effects := empty.take():
@@ -100,13 +105,13 @@ def test_the_leader_sends_a_snapshot_when_what_comes_next_is_dropped() -> None:
 def test_no_snapshot_is_sent_to_a_silent_follower() -> None:
     """It would be lost, whole and repeatedly."""
     raft, now_ns = committed(10, Config(trailing_entries=0))
-    settle(raft)
+    drain_messages(raft)
     sent = []
     raft.compact(Snapshot(10, raft.term, THREE, b""))
     while raft._now_ns < now_ns + 2 * Config().heartbeat_timeout_ns:
         raft.tick(raft.deadline_ns)
         raft.receive(AppendReply("2", "1", raft.term, rejected=False, index=10), raft._now_ns)
-        sent += [m for m in settle(raft) if isinstance(m, InstallSnapshot)]
+        sent += [m for m in drain_messages(raft) if isinstance(m, InstallSnapshot)]
     assert (sent, raft.progress["3"].state) == ([], ProgressState.PROBE)
 
 
@@ -117,7 +122,7 @@ def test_a_chunk_is_sent_again_when_no_answer_comes() -> None:
     raft.receive(AppendReply("3", "1", raft.term, rejected=True, index=9, hint_index=0), now_ns)
     sent = 0
     while raft._now_ns < now_ns + 2 * Config().election_timeout_ns:
-        sent += sum(isinstance(message, InstallSnapshot) for message in settle(raft))
+        sent += sum(isinstance(message, InstallSnapshot) for message in drain_messages(raft))
         raft.tick(raft.deadline_ns)
         for voter in "23":
             raft.receive(AppendReply(voter, "1", raft.term, rejected=False, index=0), raft._now_ns)
@@ -126,20 +131,20 @@ def test_a_chunk_is_sent_again_when_no_answer_comes() -> None:
 
 def test_step_1_a_past_term_is_refused() -> None:
     """Figure 13: "Reply immediately if term < currentTerm"."""
-    raft = follower(term=6)
+    raft = make_follower(term=6)
     raft.receive(chunk(9, 4, 0, b"", done=True), LATER)
-    assert settle(raft) == [AppendReply("1", "2", 6, rejected=True, index=0)]
+    assert drain_messages(raft) == [AppendReply("1", "2", 6, rejected=True, index=0)]
 
 
 def test_steps_2_to_4_chunks_are_put_together_in_order() -> None:
     """Figure 13: "Create new snapshot file if first chunk (offset is 0). Write data into snapshot file at
     given offset. Reply and wait for more data chunks if done is false"."""
-    raft = follower(term=5)
+    raft = make_follower(term=5)
     offsets = []
     # The third is out of order, the fourth comes twice.
     for offset, data, done in ((0, b"ab", False), (0, b"ab", False), (4, b"ef", True), (2, b"cd", False)):
         raft.receive(chunk(9, 4, offset, data, done), LATER)
-        (reply,) = settle(raft)
+        (reply,) = drain_messages(raft)
         assert isinstance(reply, SnapshotReply)
         offsets.append(reply.offset)
     assert (offsets, raft.commit_index) == ([2, 2, 2, 4], 0)
@@ -150,35 +155,35 @@ def test_steps_2_to_4_chunks_are_put_together_in_order() -> None:
 
 
 def test_a_restarted_follower_asks_for_the_first_chunk() -> None:
-    raft = follower(term=5)
+    raft = make_follower(term=5)
     raft.receive(chunk(9, 4, 4, b"ef", done=True), LATER)
-    assert settle(raft) == [SnapshotReply("1", "2", 5, 9, 0)]
+    assert drain_messages(raft) == [SnapshotReply("1", "2", 5, 9, 0)]
 
 
 def test_step_5_a_partial_snapshot_gives_way_to_a_later_one() -> None:
     """Figure 13: "discard any existing or partial snapshot with a smaller index"."""
-    raft = follower(term=5)
+    raft = make_follower(term=5)
     raft.receive(chunk(9, 4, 0, b"old", done=False), LATER)
     raft.receive(chunk(12, 4, 0, b"new", done=False), LATER)
-    settle(raft)
+    drain_messages(raft)
     raft.receive(chunk(9, 4, 3, b"old", done=True), LATER)
-    assert settle(raft) == []
+    assert drain_messages(raft) == []
     raft.receive(chunk(12, 4, 3, b"er", done=True), LATER)
     assert raft.take().snapshot == Snapshot(12, 4, THREE, b"newer")
 
 
 def test_two_leaders_chunks_do_not_mix() -> None:
-    raft = follower(term=5)
+    raft = make_follower(term=5)
     raft.receive(chunk(9, 4, 0, b"one", done=False), LATER)
-    settle(raft)
+    drain_messages(raft)
     raft.receive(chunk(9, 4, 3, b"two", done=True, leader_term=6), LATER)
-    assert settle(raft) == [SnapshotReply("1", "2", 6, 9, 0)]
+    assert drain_messages(raft) == [SnapshotReply("1", "2", 6, 9, 0)]
 
 
 def test_step_6_what_follows_the_snapshot_is_retained_if_the_log_agrees() -> None:
     """Figure 13: "If existing log entry has same index and term as snapshot's last included entry, retain log
     entries following it and reply": they may have been acknowledged and counted."""
-    raft = follower(term=5, log=(1, 1, 4, 4, 5))
+    raft = make_follower(term=5, log=(1, 1, 4, 4, 5))
     raft.receive(chunk(3, 4, 0, b"state", done=True), LATER)
     effects = raft.take()
     assert effects.snapshot is None
@@ -190,7 +195,7 @@ def test_steps_7_and_8_the_log_is_discarded_and_the_state_machine_reset() -> Non
     """Figure 13: "Discard the entire log. Reset state machine using snapshot contents (and load snapshot's
     cluster configuration)"."""
     for log in ((), (1, 1), (1, 1, 2, 2)):
-        raft = follower(configuration=members("1"), term=5, log=log)
+        raft = make_follower(configuration=make_configuration("1"), term=5, log=log)
         raft.receive(chunk(3, 4, 0, b"state", done=True), LATER)
         effects = raft.take()
         assert effects.snapshot == Snapshot(3, 4, THREE, b"state")
@@ -200,9 +205,9 @@ def test_steps_7_and_8_the_log_is_discarded_and_the_state_machine_reset() -> Non
 
 def test_a_snapshot_behind_the_commit_index_is_ignored() -> None:
     """7: what is committed is not undone."""
-    raft = follower(term=5, log=(1, 1, 4, 4, 5))
+    raft = make_follower(term=5, log=(1, 1, 4, 4, 5))
     raft.receive(AppendEntries("2", "1", 5, 5, 5, (), 5, 0, 0), LATER)
-    settle(raft)
+    drain_messages(raft)
     raft.receive(chunk(3, 4, 0, b"state", done=True), LATER)
     effects = raft.take()
     assert effects.snapshot is None

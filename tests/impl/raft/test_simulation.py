@@ -27,7 +27,7 @@ from splitbrain.impl.simulation.raft.settings import (
     PowerCut,
     RecordKind,
     Setting,
-    swarm,
+    draw_swarm_setting,
 )
 from splitbrain.impl.simulation.raft.simulation import Simulation
 from tests.support import campaigns
@@ -44,7 +44,7 @@ def simulate(seed: int, setting: Setting) -> Simulation:
 
 
 def mixture(seed: int) -> Setting:
-    return swarm(Random(f"{seed} swarm"))
+    return draw_swarm_setting(Random(f"{seed} swarm"))
 
 
 def test_every_promise_holds_under_mixtures_of_faults_and_every_fault_is_met() -> None:
@@ -174,8 +174,8 @@ def test_messages_that_beget_messages_are_found_out() -> None:
 
     def twice(subject: object, argument: object) -> None:
         for _ in range(2):
-            simulation.at(simulation.now_ns + 1, twice, subject, argument)
+            simulation.schedule(simulation.now_ns + 1, twice, subject, argument)
 
-    simulation.at(0, twice, None, None)
+    simulation.schedule(0, twice, None, None)
     with pytest.raises(PropertyViolated, match="Message Storm"):
         simulation.advance(MILLISECOND_NS)

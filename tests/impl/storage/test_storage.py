@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from splitbrain.impl.raft import Configuration, Entry, HardState, Restored, Server, Snapshot
-from splitbrain.impl.storage import Corrupt, Cut, DiskFailed, Storage
+from splitbrain.impl.storage import Corrupt, DiskFailed, Storage, TornTail
 
 NewDisk = Callable[..., Any]
 
@@ -107,7 +107,7 @@ def test_a_torn_tail_is_cut_and_reported(new_disk: NewDisk) -> None:
             torn = new_disk({file: disk.read(file)[:torn_size]})
             reopened, restored = await Storage.open(torn)
             assert restored.entries == entries(1, 2)
-            assert reopened.cut == (Cut(file, size, torn_size - size) if torn_size > size else None)
+            assert reopened.cut == (TornTail(file, size, torn_size - size) if torn_size > size else None)
             assert len(torn.read(file)) == size
 
     asyncio.run(scenario())

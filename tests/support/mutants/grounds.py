@@ -26,16 +26,16 @@ from splitbrain.impl.raft.types import MILLISECOND_NS
 from splitbrain.impl.simulation.gossip.invariants import GossipInvariants
 from splitbrain.impl.simulation.gossip.invariants import PropertyViolated as GossipViolated
 from splitbrain.impl.simulation.gossip.pool import Pool
-from splitbrain.impl.simulation.raft.cluster import Checksum, Cluster, Machine, address_of
+from splitbrain.impl.simulation.raft.cluster import ChecksumMachine, Cluster, Machine, address_of
 from splitbrain.impl.simulation.raft.settings import (
     CLOCK_PPM_MAX,
-    HASTY,
+    FAST_CONFIG,
     Faults,
     Load,
     Moment,
     PowerCut,
     Setting,
-    swarm,
+    draw_swarm_setting,
 )
 from splitbrain.impl.simulation.raft.simulation import Simulation
 from splitbrain.impl.state import StateMachine, encode_command
@@ -64,7 +64,9 @@ class PromiseBroken(AssertionError):
 # ---- Raft, under faults at random
 
 
-def simulate(system: System, seed: int, setting: Setting, machine: Callable[[], Machine] = Checksum) -> None:
+def simulate(
+    system: System, seed: int, setting: Setting, machine: Callable[[], Machine] = ChecksumMachine
+) -> None:
     """Two seconds of faults, which are twenty election timeouts, then at most five to converge."""
     simulation = Simulation(seed, setting, core=system.raft, machine=machine)
     simulation.run(2000 * MILLISECOND_NS)
@@ -73,7 +75,7 @@ def simulate(system: System, seed: int, setting: Setting, machine: Callable[[], 
 
 def mixed_faults(system: System, seed: int) -> None:
     """A random mix of faults from `swarm`."""
-    simulate(system, seed, swarm(Random(f"{seed} swarm")))
+    simulate(system, seed, draw_swarm_setting(Random(f"{seed} swarm")))
 
 
 IDLE = Load(proposal_interval_ns=40 * MILLISECOND_NS, read_interval_ns=50 * MILLISECOND_NS)
@@ -92,14 +94,14 @@ def contested_elections(system: System, seed: int) -> None:
         power_cuts=(PowerCut("vote", when, 0.6),),
         transfer_interval_ns=100 * MILLISECOND_NS,
     )
-    config = replace(HASTY, election_timeout_ns=400 * MILLISECOND_NS)
+    config = replace(FAST_CONFIG, election_timeout_ns=400 * MILLISECOND_NS)
     simulate(system, seed, Setting(servers=3, config=config, faults=faults, load=IDLE))
 
 
 def short_reigns(system: System, seed: int) -> None:
     """Entries replicate one at a time, and leaders crash before replicating their predecessors' entries."""
     faults = Faults(delay_ns_max=10 * MILLISECOND_NS, leader_life_ns_max=60 * MILLISECOND_NS)
-    config = replace(HASTY, append_entries_max=1, append_in_flight_max=1, trailing_entries=50)
+    config = replace(FAST_CONFIG, append_entries_max=1, append_in_flight_max=1, trailing_entries=50)
     simulate(system, seed, Setting(servers=3, config=config, faults=faults, load=WRITES))
 
 
@@ -127,7 +129,7 @@ def many_snapshots_of_a_store(system: System, seed: int) -> None:
 SNAPSHOTS = Setting(
     servers=3,
     config=replace(
-        HASTY,
+        FAST_CONFIG,
         append_entries_max=64,
         append_in_flight_max=16,
         snapshot_chunk_bytes=100_000,
@@ -258,7 +260,7 @@ def a_quiet_failover(system: System, seed: int) -> None:
     server = cluster.servers[leader.id]
     server.reads[0] = cluster.committed
     leader.read_index(0, server.local_ns(cluster.now_ns))
-    cluster.pump(server, leader)
+    cluster.run_effects(server, leader)
     cluster.advance(cluster.config.election_timeout_ns)
     _demand(0 not in server.reads, "Liveness", f"{leader.id} leads, and answers no read while nobody writes")
 
@@ -268,8 +270,8 @@ def a_deaf_server_hears_again(system: System, seed: int) -> None:
     cluster = Cluster(seed, Setting(servers=3, faults=STEADY), core=system.raft)
     cluster.advance(1000 * MILLISECOND_NS)
     leader, term = cluster.leader(), cluster.leader().term
-    deaf = cluster.others(leader.id)[0]
-    cluster.cut((other, deaf) for other in cluster.others(deaf))
+    deaf = cluster.other_servers(leader.id)[0]
+    cluster.cut((other, deaf) for other in cluster.other_servers(deaf))
     cluster.advance(10 * cluster.config.election_timeout_ns)
     cluster.heal()
     cluster.advance(5 * cluster.config.election_timeout_ns)
@@ -285,7 +287,7 @@ def a_transfer_under_load(system: System, seed: int) -> None:
     leader = cluster.leader()
     server = cluster.servers[leader.id]
     leader.transfer_leadership(None, server.local_ns(cluster.now_ns))
-    cluster.pump(server, leader)
+    cluster.run_effects(server, leader)
     cluster.run(cluster.config.election_timeout_ns)
     _demand(cluster.leader() is not leader, "Liveness", f"{leader.id} could not hand over")
 
@@ -299,14 +301,14 @@ def two_leaders_change_members(system: System, seed: int) -> None:
     cluster = Cluster(seed, Setting(servers=4, spares=1, faults=STEADY), core=system.raft)
     cluster.advance(1000 * MILLISECOND_NS)
     one, five = cluster.leader().id, "5"
-    rest = cluster.others(one, five)
+    rest = cluster.other_servers(one, five)
     cluster.partition([one, five], rest)
     _change_members(cluster, one, AddVoter(five, address_of(five)))
     while not any(server.id in rest for server, _ in cluster.leaders()):
         cluster.advance(MILLISECOND_NS // 10)
     two = cluster.leader().id
     _, four = (name for name in rest if name != two)
-    cluster.partition([four], cluster.others(four))
+    cluster.partition([four], cluster.other_servers(four))
     try:
         _change_members(cluster, two, RemoveServer(one))
     except ConfigurationChangeRefused:
@@ -321,7 +323,7 @@ def _change_members(cluster: Cluster, name: str, change: AddVoter | RemoveServer
     server = cluster.servers[name]
     assert server.core is not None
     server.core.propose_configuration(change, server.local_ns(cluster.now_ns))
-    cluster.pump(server, server.core)
+    cluster.run_effects(server, server.core)
 
 
 # ---- Gossip
@@ -329,7 +331,7 @@ def _change_members(cluster: Cluster, name: str, change: AddVoter | RemoveServer
 
 def pool_of(system: System, seed: int, count: int, **options: Any) -> tuple[Pool, list[str], type[Gossip]]:
     """Agents n1 to n`count`, who know each other and are watched; and the class for more of them."""
-    core = GossipInvariants().watching(system.gossip)
+    core = GossipInvariants().instrument(system.gossip)
     pool = Pool(seed, **options)
     return pool, pool.start_joined(count, core), core
 
@@ -338,7 +340,7 @@ def news_in_any_order(system: System, seed: int) -> None:
     """Alive and dead messages are delayed, duplicated and reordered. The highest incarnation must win, and
     dead wins a tie (SWIM section 4.2)."""
     random = Random(f"{seed} news")
-    core = GossipInvariants().watching(system.gossip)("n1", ("10.0.0.1", 7946), {}, LAN, Random(seed), 0)
+    core = GossipInvariants().instrument(system.gossip)("n1", ("10.0.0.1", 7946), {}, LAN, Random(seed), 0)
     address = wire.address_bytes("10.0.0.2")
     news: list[Alive | Dead] = [Alive(1, "n2", address, 7946, b"", VERSIONS)]
     for _ in range(12):
@@ -391,7 +393,7 @@ def one_bad_link(system: System, seed: int) -> None:
 
 def late_acks(system: System, seed: int) -> None:
     """One of nine peers is dead, and the rest answer each ping during the next probe."""
-    core = GossipInvariants().watching(system.gossip)("n1", ("10.0.0.1", 7946), {}, LAN, Random(seed), 0)
+    core = GossipInvariants().instrument(system.gossip)("n1", ("10.0.0.1", 7946), {}, LAN, Random(seed), 0)
     for number in range(2, 11):
         alive = Alive(1, f"n{number}", wire.address_bytes(f"10.0.0.{number}"), 7946, b"", VERSIONS)
         core.datagram(wire.packet([wire.encode(alive)], checksum=False), (f"10.0.0.{number}", 7946), 0)
