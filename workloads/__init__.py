@@ -1,7 +1,5 @@
-"""Client, generator and checkers for one promise each: one file per promise.
-
-`registry()` names them all.
-"""
+"""The built-in workloads. Each file has the generator, the client and the choice of checkers for one
+promise."""
 
 from __future__ import annotations
 
@@ -9,7 +7,7 @@ from collections.abc import Mapping
 
 
 def registry() -> Mapping[str, str]:
-    """Every workload by name, as "module:Class"."""
+    """Return the "module:Class" of each workload, by name."""
     return {
         "register": "splitbrain.workloads.register:Register",
         "set": "splitbrain.workloads.set:Set",
@@ -47,9 +45,10 @@ def registry() -> Mapping[str, str]:
 
 
 DEFAULT = ("register", "set", "gossip")
-"""What runs where none is named: the promises that most depends on, under two minutes a nemesis."""
+"""The workloads that run if none is named. They test the basic promises in under two minutes per nemesis."""
 
 
 def named(names: str) -> list[str]:
-    """What a command line means: names by comma, in its order; `all` is every name of the registry."""
+    """Return the names in a comma-separated `--workload` value, in order. `all` stands for the whole
+    registry."""
     return list(registry()) if names == "all" else [name.strip() for name in names.split(",")]

@@ -1,10 +1,11 @@
-"""Several keys at one moment, by whatever means a system's clients have for that.
+"""One interface to the three kinds of transactional client.
 
-Either a transaction stays open while its client reads and writes (`Interactive`, as SQL has it). Or all keys
-are read at one moment and written at another, if none of those that were read has changed in between
-(`Transactional`). A transaction happens when it is committed or written; one that only reads, when it reads.
+An `Interactive` client keeps a transaction open while it reads and writes. A `Transactional` client reads a
+snapshot, and then writes if none of the keys has changed. A `OneShotTransactions` client sends the whole
+transaction in one request.
 
-Where a client breaks before that, nothing has happened, also if nobody knows what became of the reading.
+With the first two, only the commit or the conditional write has an effect. An error before that step is
+therefore a definite failure, even if the outcome of the failed request itself is unknown.
 """
 
 from __future__ import annotations
@@ -25,22 +26,22 @@ from splitbrain.harness.test import Test
 from splitbrain.harness.worlds import Cluster, SetupError
 
 Change = Callable[[Mapping[str, Any]], Mapping[str, Any]]
-"""What to write, by what was read. It may raise `Refused`."""
+"""A function from the values read to the values to write. It may raise `Refused`."""
 
 
 class Atomic(Protocol):
-    """One client. Everything raises what clients raise."""
+    """A client that executes transactions. Its methods raise `Refused` and `Indeterminate`."""
 
     async def read(self, keys: Sequence[str]) -> Mapping[str, Any]:
-        """The value of each key."""
+        """Return the value of each key, from one transaction."""
         ...
 
     async def change(self, keys: Sequence[str], change: Change) -> None:
-        """Read these keys, and write what follows from it."""
+        """Read the keys and write the values that `change` computes from them, in one transaction."""
         ...
 
     async def perform(self, micros: list[list[Any]]) -> list[list[Any]]:
-        """Do micro-operations (`workloads._transactions`), one after the other. Returns them with what was
+        """Execute micro-operations (`workloads._transactions`) in order, and return them with the values
         read."""
         ...
 
@@ -48,7 +49,7 @@ class Atomic(Protocol):
 
 
 async def atomic(test: Test, cluster: Cluster, node: str) -> Atomic:
-    """Open one of the system's clients. SetupError if it is of neither kind."""
+    """Open a client of the node. Raises SetupError if the system's clients have no transactions."""
     client = await test.kv(cluster, node)
     if hasattr(client, "perform"):
         return Sent(client)
@@ -60,7 +61,7 @@ async def atomic(test: Test, cluster: Cluster, node: str) -> Atomic:
 
 
 class Sent:
-    """Transactions that the client sends as a whole. What to write cannot depend on what was read."""
+    """An `Atomic` over a `OneShotTransactions` client. Its writes cannot depend on its reads."""
 
     def __init__(self, client: Any) -> None:
         self._client: OneShotTransactions = client
@@ -76,7 +77,7 @@ class Sent:
 
 
 class Open:
-    """Reads and writes while the transaction is open."""
+    """An `Atomic` over an `Interactive` client."""
 
     def __init__(self, client: Any) -> None:
         self._client: Interactive = client
@@ -130,7 +131,8 @@ class Open:
 
 
 class Optimistic:
-    """Reads, and writes if nothing has changed."""
+    """An `Atomic` over a `Transactional` client: it reads, and then writes if no key that it read has
+    changed."""
 
     def __init__(self, client: Any) -> None:
         self._client: Transactional = client

@@ -1,4 +1,4 @@
-"""Clients that compete for something, keep it for a while, and give it up."""
+"""A generator for clients that compete for a resource, hold it for a while, and release it."""
 
 from __future__ import annotations
 
@@ -8,21 +8,22 @@ from splitbrain.harness.generator import PENDING, Context, Generator, Operation,
 from splitbrain.harness.history import Op
 
 LOOKS = 0.4
-"""Share of the operations that only look."""
+"""The share of operations that only read."""
 RELEASES = 0.2
-"""Of those of a holder: the others keep what it has."""
+"""The share of releases among a holder's other operations. The rest renew its hold."""
 
 
 class Contest(msgspec.Struct, frozen=True):
-    """Whoever has it keeps it or gives it up, all others try to get it, and all look on. Never ends.
+    """An endless generator: holders renew or release, other clients try to acquire, and all clients read.
 
-    Nobody gives up what he does not have: that is no work for the system, and would pass for being served.
+    Only holders release. A release by another client sends no request, but would count as proof that the node
+    serves.
     """
 
     key: str
     look: Operation
     holders: frozenset[int] = frozenset()
-    """Processes that believe to have it."""
+    """The processes that believe they hold the resource."""
 
     def op(self, context: Context) -> Step:
         process = context.some_free_process()

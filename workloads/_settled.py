@@ -1,4 +1,4 @@
-"""Reads that count come once the system shows what was written last."""
+"""Delays final reads until replicas that may lag have caught up."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from splitbrain.harness.test import Test
 
 
 def once_settled(test: Test, reads: Source) -> Source:
-    """For each thread: these reads, after as long as the system says that reads may be behind."""
+    """Return a generator in which each thread waits for the promised staleness bound, and then does
+    `reads`."""
     behind = 0.0 if test.promise is None else test.promise.staleness or 0.0
     return gen.each_thread(gen.concat(gen.sleep(behind), reads) if behind else reads)

@@ -1,10 +1,10 @@
-"""Transactions of micro-operations.
+"""The generator and client for transactions of micro-operations.
 
-`["r", key, None]` reads, `["append", key, v]` adds to a list, `["w", key, v]` sets.
+`["r", key, None]` reads a key, `["append", key, v]` appends to its list, and `["w", key, v]` sets it.
 
-A few keys are in use at a time, some far more than others, so that transactions meet; what is written to a
-key is unique. Each is given up after so many writes, and read a while longer: what is missing then is lost.
-Half of the clients only read, as in `register`: one that writes to a node in trouble hangs.
+A few keys are active at a time, with skewed popularity, so that transactions conflict. The values written to
+a key are unique. A key is retired after a fixed number of writes, and is read for a while longer to detect
+lost writes. Half of the clients only read, as in `register`, because a write to a faulty node hangs.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from splitbrain.harness.systems import Promise
 from splitbrain.workloads._atomic import Atomic
 
 KEYS_AT_A_TIME = 5
-"""Each is chosen twice as often as the one before it."""
+"""The number of active keys. Each is chosen twice as often as the one before it."""
 WRITES_PER_KEY = 40
 RETIRED = 3
-"""So many of those that were given up last are still read."""
+"""How many of the most recently retired keys are still read."""
 LENGTH_MAX = 4
-"""Micro-operations of a transaction."""
+"""The most micro-operations in one transaction."""
 
 Write = Literal["append", "w"]
 
@@ -32,7 +32,7 @@ PROBE = Operation("txn", [["r", "probe", None]])
 
 
 class TransactionClient:
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, client: Atomic) -> None:
         self._client = client
@@ -45,34 +45,34 @@ class TransactionClient:
 
 
 def models(promise: Promise | None) -> tuple[str, ...]:
-    """What the system owes: the model that it promises, or else the strictest."""
+    """Return the consistency model to check: the promised one, or else the strictest."""
     return ((promise and promise.model) or "strict-serializable",)
 
 
 def operations(write: Write) -> Operations:
-    """The generator from its beginning."""
+    """Return the generator in its initial state."""
     return Operations(write, tuple(_Key(f"t{number}") for number in range(KEYS_AT_A_TIME)), KEYS_AT_A_TIME)
 
 
 class _Key(msgspec.Struct, frozen=True):
-    """A key in use."""
+    """An active key."""
 
     key: str
     writes: int = 0
     acknowledged: bool = False
-    """Whether a write succeeded. Only such a key is read after it was given up: in a long outage, empty keys
-    would crowd out all whose loss can be seen."""
+    """Whether a write succeeded. Only such a key is read after it retires: in a long outage, empty keys would
+    otherwise displace all keys that can show a loss."""
 
 
 class Operations(msgspec.Struct, frozen=True):
-    """Random transactions on a few keys at a time. Never ends."""
+    """An endless generator of random transactions on a few keys at a time."""
 
     write: Write
     keys: tuple[_Key, ...]
     made: int
-    """How many keys there have been."""
+    """How many keys have been created."""
     retired: tuple[str, ...] = ()
-    """Given up, the newest last."""
+    """The retired keys that are still read, oldest first."""
 
     def op(self, context: Context) -> Step:
         process = context.some_free_process()
@@ -103,7 +103,8 @@ class Operations(msgspec.Struct, frozen=True):
         return Operations(self.write, keys, self.made, self.retired)
 
     def _wrote(self, at: int) -> Operations:
-        """The key was written once more."""
+        """Return the generator after one more write to the active key at index `at`, which may retire the
+        key."""
         one, made, retired = self.keys[at], self.made, self.retired
         one = _Key(one.key, one.writes + 1, one.acknowledged)
         if one.writes == WRITES_PER_KEY:

@@ -1,8 +1,7 @@
-"""Transactions over lists: each reads a few lists and appends to some, and all of it happens at one moment.
+"""Transactions over lists: each transaction atomically reads some lists and appends to some.
 
-A list tells its own history: whoever reads it sees all that was appended, and in which order. From that
-`elle-py` infers which transaction must have come before which, and whether all of it can be true. What is
-appended is unique per list, and each list is given up when it has got long.
+A read of a list shows the order of all appends to it. From that, `elle-py` infers the dependencies between
+transactions and looks for cycles. The elements of a list are unique, and a long list is retired.
 
 Source: Jepsen's list-append workload (jepsen.tests.cycle.append) and Kingsbury and Alvaro, Elle (VLDB 2020).
 """
@@ -29,7 +28,7 @@ class Append(Workload):
     name = "append"
     models = frozenset({*consistency.MODELS, *consistency.SYNONYMS})
     model: Model = "list-append"
-    """What `elle-py` takes the transactions for."""
+    """The data model by which `elle-py` interprets the transactions."""
     write: Write = "append"
     """The micro-operation that writes."""
 

@@ -1,8 +1,7 @@
-"""A bank: clients move money between accounts, and read all balances at one moment. No money comes or goes.
+"""A bank: clients transfer money between accounts and read all balances. The total must not change.
 
-A client that reads both accounts and then writes both loses money to another one that did the same meanwhile,
-if the system lets them (lost update). A client that reads during a transfer sees money twice, or not at all,
-if the system shows half a transfer.
+A lost update changes the total, because two transfers read the same balance and both write it. A read that
+sees half of a transfer shows a wrong total, too.
 
 Source: Jepsen's bank workload (jepsen.tests.bank).
 """
@@ -23,12 +22,12 @@ from splitbrain.workloads._checkers import common_checkers
 
 ACCOUNTS = tuple(f"account{number}" for number in range(8))
 BEGINNING = 100
-"""What an account has that nobody has written yet."""
+"""The balance of an account that has not been written yet."""
 AMOUNT_MAX = 5
 
 
 class Bank(Workload):
-    """Transfers that are seen whole or not at all."""
+    """Transfers are atomic, so every read shows the same total."""
 
     name = "bank"
 
@@ -55,7 +54,7 @@ def _transfer(context: Context) -> Operation:
 
 
 class BankClient:
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, client: Atomic) -> None:
         self._client = client

@@ -1,4 +1,4 @@
-"""Network coordinates: how far the system believes its datacenters to be, and how far they are."""
+"""Network coordinates: compares the system's estimates of the latency between datacenters with the truth."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from splitbrain.harness.test import Checker, Client, Test, Workload
 from splitbrain.harness.worlds import Cluster, SetupError
 
 SETTLED = 40.0
-"""Seconds after the beginning, and after a fault, from which on estimates count."""
+"""The seconds after the start of the run, and after a fault, before estimates are checked."""
 MEDIAN = 0.25
-"""That half of them may be wrong by, as a share of what is true."""
+"""The bound on the median relative error of the estimates."""
 LATENCY_MIN = 5.0
-"""Milliseconds, below which what a busy machine adds would count as much."""
+"""The least `--wan-latency` in milliseconds. Below it, the delays of a busy machine would dominate."""
 
 
 class CoordinatesWorkload(Workload):
-    """Distances between datacenters."""
+    """The estimated round-trip times between datacenters are accurate."""
 
     name = "coordinates"
     time_limit = 90.0
@@ -57,10 +57,10 @@ class CoordinatesWorkload(Workload):
 
 
 class CoordinatesClient:
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, kv: Any, node: str, away: Mapping[str, float]) -> None:
-        """`away`: seconds to each other node and back, as they are."""
+        """Wrap `kv`. `away` has the true round-trip seconds from `node` to each other node."""
         self._kv = kv
         self._node = node
         self._away = away

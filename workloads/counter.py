@@ -1,4 +1,4 @@
-"""A counter: every read shows what was added before it, and nothing that nobody adds.
+"""A counter: every read includes all additions that completed before it, and only ones that were requested.
 
 Source: Jepsen's counter workload.
 """
@@ -54,7 +54,7 @@ class Counter(Workload):
 
 
 class CounterClient:
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, client: Any) -> None:
         self._client: Counting = client

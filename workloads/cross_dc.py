@@ -1,8 +1,7 @@
-"""Registers of several datacenters: each has keys of its own, and clients everywhere use them all.
+"""Registers in several datacenters: each datacenter owns some keys, and clients everywhere use all keys.
 
-A datacenter that is cut off goes on with its keys, and nobody else reaches them meanwhile. Whatever the
-others were told before and are told later has to fit: a write that crossed must not happen twice, and no
-datacenter may answer for another.
+A datacenter that is cut off keeps serving its own keys, which the others cannot reach meanwhile. The history
+must still be linearizable: a forwarded write must not apply twice, and no datacenter may answer for another.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ from splitbrain.workloads.register import Operations, Register, first_keys
 
 
 class CrossDc(Register):
-    """Linearizability of single keys, asked for from any datacenter."""
+    """Linearizability of single keys, for clients in any datacenter."""
 
     name = "cross-dc"
 

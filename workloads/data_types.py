@@ -36,7 +36,7 @@ class DataType(Workload):
 
 
 class Stack(DataType):
-    """Last in, first out."""
+    """A linearizable stack: a pop returns the newest element."""
 
     name = model = "stack"
 
@@ -48,7 +48,7 @@ class Stack(DataType):
 
 
 class PriorityQueue(DataType):
-    """The least element comes out first."""
+    """A linearizable priority queue: a removal returns the least element."""
 
     name = model = "priority-queue"
 
@@ -67,7 +67,7 @@ class Log(DataType):
     def generator(self, test: Test) -> Iterator[Operation]:
         for first in itertools.count(0, 5):
             records = range(first, first + 5)
-            # In a row, so that appends race for an offset also at a low rate.
+            # Consecutive appends race for an offset even at a low rate.
             yield from (Operation("append", record, self.name) for record in records)
             for record in records:
                 yield Operation("read", record // 2, self.name)
@@ -94,7 +94,7 @@ class MutableSet(DataType):
 
 
 def _fill_and_drain(key: str, put: str, take: str) -> Iterator[Operation]:
-    """Rounds of ten puts, in unsorted order, and eleven takes: the last take should find nothing."""
+    """Yield rounds of ten puts, in unsorted order, and eleven takes. The last take should find nothing."""
     for first in itertools.count(0, 10):
         for offset in (4, 9, 0, 7, 2, 5, 8, 1, 6, 3):
             yield Operation(put, first + offset, key)
@@ -102,7 +102,7 @@ def _fill_and_drain(key: str, put: str, take: str) -> Iterator[Operation]:
 
 
 class CollectionClient:
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, client: Any) -> None:
         self._client: Collections = client

@@ -1,4 +1,4 @@
-"""Every answer has what was said. For finding out whether a node answers at all.
+"""Echo: each response must equal its request. It is the simplest test that a node responds at all.
 
 Source: Maelstrom's echo workload.
 """
@@ -21,7 +21,7 @@ EVIDENCE_MAX = 5
 
 
 class Echo(Workload):
-    """What is said comes back."""
+    """A node returns the text that a client sends."""
 
     name = "echo"
 
@@ -43,7 +43,7 @@ def _texts() -> Iterator[Operation]:
 
 
 class EchoClient:
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, client: Any) -> None:
         self._client: Echoing = client
@@ -54,7 +54,7 @@ class EchoClient:
 
 
 class Echoes:
-    """The checker: each answer is what was said."""
+    """The checker that each response equals its request."""
 
     name = "echo"
 
@@ -74,6 +74,6 @@ class Echoes:
         if wrong:
             return Verdict(checker=self.name, valid="invalid", summary=evidence[0].summary, evidence=evidence)
         if not answered:
-            return Verdict(checker=self.name, valid="unknown", summary="Nothing to judge: nobody answered.")
-        summary = f"All {len(answered)} answers have what was said."
+            return Verdict(checker=self.name, valid="unknown", summary="No node responded.")
+        summary = f"All {len(answered)} responses equal their requests."
         return Verdict(checker=self.name, valid="valid", summary=summary)

@@ -1,7 +1,7 @@
-"""Events: word that one node sends to all others, through gossip.
+"""Events that one node broadcasts to all others through gossip.
 
-Each client fires events at its own node and asks what that has heard. Whoever was undisturbed together with
-the sender has heard of it within the time that a rumour takes, and nobody hears anything twice.
+Each client fires events at its own node, and lists the events that the node has received. An event must
+reach, within the system's bound, every node that stayed connected to its sender. No node may get it twice.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from splitbrain.harness.worlds import Cluster, SetupError
 from splitbrain.workloads._checkers import common_checkers
 
 EVENTS_MAX = 200
-"""Agents remember the last ones alone (Consul: 256), and a run that fires more would see them forget."""
+"""The most events that a run fires. Agents keep only the latest ones (Consul: 256)."""
 PAUSE_SECONDS = 0.4
-"""Between two events, on average."""
+"""The average time between two events."""
 
 
 class Events(Workload):
-    """Rumours reach everybody, once."""
+    """Each event reaches every node exactly once."""
 
     name = "events"
     time_limit = 30.0
@@ -37,7 +37,7 @@ class Events(Workload):
         return Operation("events")
 
     def recovery_seconds(self, test: Test) -> float:
-        # For all to be members, for what is fired then to spread, and for a look at it.
+        # Long enough for all nodes to rejoin, for a new event to spread, and for clients to read it.
         return _join(test) + _spread(test)[0] + 2.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
@@ -48,7 +48,7 @@ class Events(Workload):
 
 
 class EventsClient:
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, kv: Any) -> None:
         self._kv = kv

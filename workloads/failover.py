@@ -1,8 +1,7 @@
-"""A service in every datacenter, and one of them loses it: who asks there is sent to another one, for as long
-as it is lost, and no longer.
+"""Service failover: while a datacenter has no instance of a service, its clients are sent to another one.
 
-One node of each datacenter has an instance. One datacenter's is deregistered before the first fault, and
-registered again after the last heal.
+One node of each datacenter has an instance. One of these instances is deregistered before the first fault,
+and registered again after the last heal.
 """
 
 from __future__ import annotations
@@ -23,15 +22,15 @@ from splitbrain.workloads.services import ServicesClient, bound
 
 SERVICE = "shop"
 JUDGED_SECONDS = 10.0
-"""Of each long fault, after the bound."""
+"""How long a long fault lasts beyond the discovery bound. Results are checked during that time."""
 LOST_NS = 1_000_000_000
-"""When it is deregistered,"""
+"""The time at which the instance is deregistered."""
 BACK_SECONDS = 1.0
-"""and how long after the last heal it is registered again."""
+"""How long after the last heal the instance is registered again."""
 
 
 class FailoverWorkload(Workload):
-    """Failover of a service."""
+    """Queries for a lost service fail over to another datacenter, and back."""
 
     name = "failover"
     time_limit = 90.0
@@ -75,7 +74,7 @@ class FailoverWorkload(Workload):
 
 
 class FailoverClient(ServicesClient):
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     async def invoke(self, operation: Operation) -> Any:
         if operation.f == "nearest":
@@ -84,7 +83,7 @@ class FailoverClient(ServicesClient):
 
 
 def _keepers(test: Test) -> Iterator[tuple[str, int]]:
-    """For each datacenter the first thread whose client talks to its last node."""
+    """Yield each datacenter with the thread that registers its instance: the first one on its last node."""
     for one in test.options.apart():
         threads = [thread for thread in range(test.concurrency) if test.node(thread) == one.nodes[-1]]
         if not threads:
@@ -93,7 +92,10 @@ def _keepers(test: Test) -> Iterator[tuple[str, int]]:
 
 
 def _register(datacenter: str, at_ns: int = 0) -> Generator:
-    """Until it has succeeded, each time as another instance: nobody knows of one that crashed."""
+    """Return a generator that registers an instance until it succeeds.
+
+    Each attempt uses a new name, because an attempt with an unknown outcome may have registered its own.
+    """
 
     def attempt(context: Context) -> Operation:
         time = max(context.time, at_ns)

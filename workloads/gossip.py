@@ -1,7 +1,7 @@
-"""Membership: what every agent says of every other, sampled through all faults.
+"""Membership: samples each agent's view of all other agents, throughout the faults.
 
-Each client asks its own node alone, over a network that no fault touches, so that a cut off agent's view is
-seen as well.
+Each client queries only its own node, over a network that no fault touches, so it also sees the view of an
+agent that is cut off.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class Gossip(Workload):
         return gen.repeat(Operation("members"))
 
     def long_fault_seconds(self, system: System, options: Options) -> float:
-        # The detection bound, and a second in which it is looked at.
+        # The detection bound, plus a second to observe the result.
         bounds = system.membership_bounds(options)
         return 0.0 if bounds is None else bounds.detect + 1.0
 
@@ -37,7 +37,7 @@ class Gossip(Workload):
         return Operation("members")
 
     def recovery_seconds(self, test: Test) -> float:
-        # The convergence bound, and a second in which it is looked at.
+        # The convergence bound, plus a second to observe the result.
         return _bounds(test).converge + 1.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
@@ -52,7 +52,7 @@ class Gossip(Workload):
 
 
 class GossipClient:
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, test: Test, cluster: Cluster, node: str) -> None:
         self._test = test
@@ -63,7 +63,7 @@ class GossipClient:
         return await self._test.system.members(self._cluster, self._test.options, self._node)
 
     async def close(self) -> None:
-        """Every question is a connection of its own."""
+        """Do nothing: each request has its own connection."""
 
 
 def _bounds(test: Test) -> MembershipBounds:

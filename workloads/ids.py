@@ -1,4 +1,4 @@
-"""Identifiers: nobody gets one that somebody else has, or had.
+"""Unique IDs: the system never returns the same ID twice.
 
 Source: Jepsen's unique-ids workload.
 """
@@ -20,7 +20,7 @@ KEY = "ids"
 
 
 class Ids(Workload):
-    """Each is handed out once."""
+    """Each generated ID is unique."""
 
     name = "ids"
 
@@ -31,7 +31,7 @@ class Ids(Workload):
         return Operation("generate", None, KEY)
 
     def recovery_seconds(self, test: Test) -> float:
-        # Long enough for those to come again that were handed out during the last fault.
+        # Long enough to see duplicates of the IDs that were generated during the last fault.
         return 2.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
@@ -42,7 +42,7 @@ class Ids(Workload):
 
 
 class IdClient:
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, client: Any) -> None:
         self._client: clients.UniqueIds = client

@@ -1,9 +1,8 @@
-"""Elections: clients make one of themselves their leader, and all ask who leads.
+"""Leader election: clients elect one of themselves, and all clients read the current leader.
 
-A leader that is cut off or slow cannot know that it still leads. It can know how long it does so at least:
-for as long as its session lasts after it was last renewed. Within that time there must be no other leader.
-Each has a greater term than all before it, and a fresh read never shows an earlier leader than one that was
-known.
+A leader that is cut off or slow cannot know whether it still leads. It does know that its session lasts for
+a minimum time after each renewal, and within that time there must be no other leader. Each leader has a
+greater term than all earlier ones, and a fresh read never shows an earlier leader than one already seen.
 """
 
 from __future__ import annotations
@@ -25,9 +24,10 @@ from splitbrain.workloads._checkers import common_checkers
 from splitbrain.workloads._contest import Contest
 
 LEASE_SECONDS = 2.0
-"""A leader that is not heard of leads for so long at least."""
+"""The minimum time for which a leader leads after a renewal."""
 FREE_SECONDS = 4 * LEASE_SECONDS
-"""And for so long at most: a session may last twice as long as it has to, and its key is not free at once."""
+"""The maximum time for which a silent leader leads. A session may last twice its TTL, and a lock delay
+follows."""
 
 
 class Leader(Workload):
@@ -39,14 +39,14 @@ class Leader(Workload):
         return Contest("leader", Operation("observe", key="leader"))
 
     def final_generator(self, test: Test) -> Source:
-        """All look who leads, and whoever does resigns: in a short run nobody may have."""
+        """Return an observation and a resignation for each client, since a short run may have had none."""
         return gen.each_thread([Operation(f, key="leader") for f in ("observe", "release")])
 
     def probe(self) -> Operation:
         return Operation("observe", key="probe")
 
     def recovery_seconds(self, test: Test) -> float:
-        # Long enough to see a leader that nobody hears any more replaced.
+        # Long enough to see a silent leader replaced.
         return FREE_SECONDS + 2.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
@@ -79,7 +79,7 @@ class _StaleObservers:
 
 
 class LeaderClient:
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, kv: Any) -> None:
         self._kv = kv

@@ -69,7 +69,10 @@ class Leases(Workload):
 
 
 class LeasesClient:
-    """Implements `harness.test.Client`. The value of a renewal and of a revocation is the lease's ID."""
+    """The workload's client, which translates operations into calls of the system's client.
+
+    The value of a renewal and of a revocation is the lease's ID.
+    """
 
     def __init__(self, client: Any) -> None:
         self._kv: KV = client

@@ -1,9 +1,9 @@
-"""Locks: who holds one may be wrong about it, and then the fencing token saves the day.
+"""Locks with fencing tokens.
 
-Clients lock one of a few keys, write under its protection some times, and free it. Nobody can know that a
-lock is still his: while he is cut off or slow, it may be another's. So no promise is made about that, and how
-often it happens is told. What is judged is that each holder gets a greater token than all before him, and
-that what he writes is refused once somebody with a greater one has written.
+A client acquires one of a few locks, writes a few times under its protection, and releases it. A client that
+is cut off or slow may lose its lock without knowing, so overlapping holds are counted but allowed. The check
+is that each holder gets a greater token than all earlier ones, and that a holder's write is refused once a
+greater token has been used.
 """
 
 from __future__ import annotations
@@ -26,18 +26,19 @@ from splitbrain.workloads._checkers import common_checkers
 
 KEYS = 5
 USES_MAX = 4
-"""Writes under the protection of one lock."""
+"""The most writes during one hold of a lock."""
 SLOW, SLOW_NS = 3, 5_000_000_000
-"""One holder in so many stops before it first writes, as programs do for a collection of garbage: for longer
-than a session lives without a sign."""
+"""One holder in `SLOW` stalls for `SLOW_NS` before its first write, as in a long garbage collection. That is
+longer than a session's TTL."""
 FREE_SECONDS = 6.0
-"""Somebody who is silent has a lock for so long at most."""
+"""The maximum time for which a silent client keeps a lock."""
 READS = 0.2
-"""Share of the operations of who holds nothing: a node where others have all locks serves all the same."""
+"""The share of reads among the operations of clients without a lock. Reads show that a node serves, even
+while other clients hold all locks."""
 TRIES = 12
-"""Operations of each client at the end: enough to get a lock, use it and free it."""
+"""The number of final operations of each client: enough to acquire, use and release a lock."""
 NEVER_LATE_SECONDS = 3600.0
-"""Longer than an operation's timeout."""
+"""A wait that is longer than any operation's timeout."""
 
 
 class Lock(Workload):
@@ -49,12 +50,13 @@ class Lock(Workload):
         return Operations()
 
     def final_generator(self, test: Test) -> Source:
-        """Each client has a lock once, and uses it: faults may have let nobody come so far."""
+        """Return operations by which each client holds and uses a lock once, which faults may have
+        prevented."""
         own = [gen.limit(TRIES, Operations(own=f"last{thread}")) for thread in range(test.final_threads)]
         return gen.any_of(*(gen.on_threads(partial(eq, thread), one) for thread, one in enumerate(own)))
 
     def recovery_seconds(self, test: Test) -> float:
-        # Long enough to see that the locks of the silent are free.
+        # Long enough to see that the locks of silent clients are released.
         return FREE_SECONDS + 2.0
 
     def probe(self) -> Operation:
@@ -68,15 +70,17 @@ class Lock(Workload):
 
 
 class Mutex(Lock):
-    """Mutual exclusion without fencing, which is what many take a lock for.
+    """Mutual exclusion without fencing, which many users expect of a lock.
 
-    A client that is paused for longer than its lease, or cut off, still believes to have the lock while
-    another one gets it."""
+    A client that is cut off, or paused for longer than its lease, still believes that it holds the lock while
+    another client acquires it.
+    """
 
     name = "mutex"
 
     def waits(self, operation: Operation) -> float:
-        # The run closes a client whose answer is late. Its lock would end, but its hold would last for ever.
+        # The run closes a client whose response is late. Its lock would end, but the history would show no
+        # release.
         return NEVER_LATE_SECONDS if operation.f in ("acquire", "use") else 0.0
 
     def checkers(self, test: Test) -> Sequence[Checker]:
@@ -84,7 +88,7 @@ class Mutex(Lock):
 
 
 class LockClient:
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, kv: Any) -> None:
         self._kv = kv
@@ -100,7 +104,7 @@ class LockClient:
             case "release":
                 try:
                     await self._kv.release(key)
-                except Refused as error:  # it is not tried again, and an open session would keep the lock
+                except Refused as error:  # there is no retry, and an open session would keep the lock
                     raise Disconnected(str(error)) from error
                 return None
             case "read":
@@ -112,22 +116,23 @@ class LockClient:
 
 
 class Held(msgspec.Struct, frozen=True):
-    """What a process believes to hold, how often it is still going to use it, and when next."""
+    """A lock that a process believes it holds, with the number of uses left."""
 
     process: int
     key: str
     token: Any
     uses: int
     at: int
-    """In nanoseconds of the run."""
+    """The time of the next use, in nanoseconds since the run began."""
 
 
 class Operations(msgspec.Struct, frozen=True):
-    """Each process locks a key, uses it, and frees it. Never ends, unless it is for one key alone."""
+    """A generator in which each process acquires, uses and releases locks. It is endless unless `own` is
+    set."""
 
     held: tuple[Held, ...] = ()
     own: str = ""
-    """The one key, if there is but one; it is locked once."""
+    """If set, the only key to lock. The generator ends after one hold of it."""
     over: bool = False
 
     def op(self, context: Context) -> Step:

@@ -1,8 +1,8 @@
 """Long forks: clients disagree about which of two writes came first.
 
-Every key is written once, by a transaction of its own, while others read its whole group. If one of them sees
-the first key and not the second, and another the second and not the first, there is no order of the writes.
-Databases whose replicas show transactions in whatever order they have applied them fail without any fault.
+Every key is written once, by its own transaction, while other transactions read the key's whole group. If one
+read sees only the first key and another only the second, the writes have no total order. A database whose
+replicas apply transactions in different orders fails this test without any fault.
 
 Source: Jepsen's long-fork workload (jepsen.tests.long-fork).
 """
@@ -23,13 +23,13 @@ from splitbrain.workloads._checkers import common_checkers
 from splitbrain.workloads._transactions import PROBE, TransactionClient
 
 KEYS = 3
-"""Of a group."""
+"""The number of keys in a group."""
 WRITES = 0.3
-"""Share of the operations: the others look whose write came first."""
+"""The share of operations that write."""
 
 
 class LongFork(Workload):
-    """Everybody sees writes in the same order."""
+    """All clients see writes in the same order."""
 
     name = "long-fork"
 
@@ -50,11 +50,11 @@ class LongFork(Workload):
 
 
 class Operations(msgspec.Struct, frozen=True):
-    """One group after the other. Never ends."""
+    """An endless generator that writes and reads one group of keys after another."""
 
     group: int = 0
     written: int = 0
-    """How many keys of the group."""
+    """How many keys of the current group have been written."""
 
     def op(self, context: Context) -> Step:
         process = context.some_free_process()

@@ -70,7 +70,7 @@ class Permissions(Workload):
 
 
 class PermissionsClient:
-    """Implements `harness.test.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, client: Any) -> None:
         self._kv: KV = client

@@ -1,13 +1,13 @@
-"""Registers: many keys, each read, written and compared-and-set; every written value is unique.
+"""Registers: clients read, write and compare-and-set many keys. Every written value is unique.
 
-Unique values make the history say more: a read names the very write that it saw, so that the checker need not
-search. A few keys are in use at a time, so that clients meet at them, and each is given up after a while, so
-that one violation does not drown the rest. Half of the clients only read: one that writes to a node in
-trouble hangs, and then nobody would hear what that node tells its readers.
+With unique values, a read identifies the write that it saw, so the checker need not search. A few keys are
+active at a time, so that clients contend. Each key is retired after a while, so that one violation does not
+hide later ones. Half of the clients only read: a write to a faulty node hangs, and that node's responses to
+reads would go untested.
 
-One of the keys is deleted now and then, which is a write of null, and some compare-and-sets expect a value
-from before: a store that numbers its versions may use a number again after a deletion, and nothing else shows
-it. "No such key" is no unique value, so such a key has a short life: it takes a search.
+One of the keys is also deleted, which is a write of null. Some of its compare-and-sets expect the value
+before the current one, as a client with a cached version would. Null is not unique, so such a key needs a
+search, and is retired sooner.
 """
 
 from __future__ import annotations
@@ -30,15 +30,15 @@ from splitbrain.workloads._checkers import common_checkers
 KEYS_AT_A_TIME = 3
 OPERATIONS_PER_KEY = 250
 OUTAGE = 20
-"""So many operations in a row without a success keep a key in use. Otherwise a long outage would use up all
-keys that hold a value, and nobody would notice if the system came back empty."""
+"""A key stays active after this many consecutive operations without a success. Otherwise a long outage would
+retire all keys that hold a value, and a system that came back empty would pass."""
 WRITES = 0.6
-"""Share of what the writing clients do; the rest are compare-and-sets."""
+"""The share of plain writes among the operations of writing clients. The rest are compare-and-sets."""
 
 OPERATIONS_PER_MORTAL_KEY = 40
 MORTAL = (("read", 0.25), ("delete", 0.25), ("write", 0.2), ("cas before", 0.2), ("cas", 0.1))
-"""What the writing clients do with a key that is deleted now and then, and how often. They read, too: who is
-to remember a version must have seen it."""
+"""The mix of the writing clients' operations on a deletable key. It includes reads, so that these clients can
+cache versions."""
 
 _UNABLE = f"{NOT_SENT}: its clients have no `delete`"
 
@@ -66,7 +66,7 @@ class Register(Workload):
         promise, options = test.promise, test.options
         stale = None
         if promise is not None and not promise.fresh:
-            # Of several datacenters each has its own keys, and its own majority.
+            # With several datacenters, each has its own keys and its own majority.
             servers = test.nodes[: options.servers] if options.datacenters == 1 else ()
             if options.reads == "consistent":  # the run does not look for stale reads, so it misses none
                 servers = ()
@@ -80,7 +80,7 @@ class Register(Workload):
 
 
 class RegisterClient:
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, kv: KV) -> None:
         self._kv = kv
@@ -111,17 +111,17 @@ class RegisterClient:
 
 
 class _Slot(msgspec.Struct, frozen=True):
-    """A key in use."""
+    """An active key."""
 
     key: str
     begun: int = 0
     seen: int | None = None
-    """The newest value that an operation showed: what a cas expects."""
+    """The newest value that an operation showed, which a compare-and-set expects."""
     mortal: bool = False
     before: int | None = None
-    """The value before `seen`, deletions left out."""
+    """The value before `seen`, ignoring deletions."""
     home: str = ""
-    """How its key begins, and that of whatever comes after it."""
+    """The prefix of this key and of the keys that replace it."""
     succeeded: int = 0
     """How many operations had begun at the last success."""
 
@@ -146,26 +146,27 @@ class _Slot(msgspec.Struct, frozen=True):
         return Operation("cas", [self.seen if drawn == "cas" else self.before, value], self.key, process)
 
     def next(self, number: int) -> _Slot:
-        """The one that comes after it."""
+        """Return the key that replaces this one when it retires."""
         return _Slot(f"{self.home}r{number}", mortal=self.mortal, home=self.home)
 
 
 def first_keys(homes: Sequence[str] = ("",) * KEYS_AT_A_TIME) -> tuple[_Slot, ...]:
-    """One for each home. The last is deleted now and then, and so is whatever comes after it."""
+    """Return an initial key for each prefix in `homes`. The last one, and each of its successors, is
+    deletable."""
     last = len(homes) - 1
     return tuple(_Slot(f"{home}r{n}", mortal=n == last, home=home) for n, home in enumerate(homes))
 
 
 class Operations(msgspec.Struct, frozen=True):
-    """Random operations on a few keys at a time. Never ends."""
+    """An endless generator of random operations on a few keys at a time."""
 
     slots: tuple[_Slot, ...]
     keys: int
-    """How many keys there have been."""
+    """How many keys have been created."""
     values: int = 0
-    """The last number that was drawn for a value; not each is written."""
+    """The last number that was drawn as a value. Some are never written."""
     compares: bool = True
-    """False once a client has said that the system has no compare-and-set: writes take its place."""
+    """False once a client has reported that the system has no compare-and-set. Writes then replace those."""
 
     def op(self, context: Context) -> Step:
         process = context.some_free_process()

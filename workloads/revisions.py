@@ -106,7 +106,7 @@ class Revisions(Workload):
 
 
 class RevisionsClient:
-    """Implements `harness.test.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, client: Any) -> None:
         self._client: Revisioned = client

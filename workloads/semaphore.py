@@ -1,7 +1,7 @@
-"""Semaphores: some places, and more clients that want one.
+"""Semaphores: more clients compete than there are slots.
 
-Whoever has a place keeps it for as long as its session lasts at least, also if nobody hears of it. Within
-that time no more may have entered than there are places.
+A holder keeps its slot at least until its session can have expired, even if it falls silent. Within that time
+the number of holders must not exceed the number of slots.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ LEASE_SECONDS = 2.0
 
 
 class Semaphore(Workload):
-    """No more at a time than there are places."""
+    """A semaphore never has more holders than slots."""
 
     name = "semaphore"
 
@@ -30,7 +30,7 @@ class Semaphore(Workload):
         return Contest("semaphore", self.probe())
 
     def final_generator(self, test: Test) -> Source:
-        """All leave: in a short run nobody may have."""
+        """Return a release for each client, since a short run may have had none."""
         return gen.each_thread(gen.once(Operation("release", key="semaphore")))
 
     def probe(self) -> Operation:
@@ -48,7 +48,7 @@ class Semaphore(Workload):
 
 
 class SemaphoreClient:
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, kv: Any) -> None:
         self._kv = kv

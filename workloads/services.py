@@ -1,11 +1,11 @@
-"""Services: instances are registered and deregistered where they run, and everybody looks for them.
+"""Service discovery: clients register and deregister instances at their own nodes, and query for all.
 
-Some time after the last change whoever looks finds all that run, and no others: neither those that have
-been deregistered, nor those whose nodes are dead or cut off. The time has to be long enough for gossip to
-know, for a leader to be there, and for agents to tell it what they have.
+Some time after the last change, a query must return exactly the running instances. It must omit those that
+were deregistered, and those whose nodes are dead or cut off. That time allows for failure detection, an
+election, and the agents' synchronization with the catalog.
 
-Half of the clients look by blocking queries: each waits for changes of one service, from the index on that it
-was shown last. One service is left without any instance now and then, and has to go on counting.
+Half of the clients use blocking queries, each on one service and from the last index that it saw. One service
+sometimes has no instance at all, and its index must still grow.
 """
 
 from __future__ import annotations
@@ -27,19 +27,19 @@ from splitbrain.workloads._checkers import common_checkers
 from splitbrain.workloads._freshness import has_fresh_reads, ordered_servers
 
 SERVICES = ("web", "db", "batch")
-"""All clients that register anything have instances of the first ones. Of the last one a single client has a
-single instance, so that it comes and goes as a whole."""
+"""The services' names. The last has at most one instance, from one client, so it disappears entirely at
+times."""
 WAIT = 2.0
 """Seconds that a blocking query waits for a change."""
 CHANGES = 0.15
-"""Share of the operations that register or deregister: what is found must have time to settle."""
+"""The share of operations that register or deregister. It is low, so that results have time to converge."""
 CHANGING = 0.6
-"""Share of the time in which there are changes. What an agent could not tell the catalog then, it has to tell
-later by itself: else the next change would bring it along."""
+"""The share of the run during which instances change. Afterwards an agent must retry a failed synchronization
+by itself, because no later change triggers one."""
 LAST_NS = 1_000_000_000
-"""After the last heal one more is registered: something that no fault can have taken away."""
+"""How long after the last heal one more instance is registered, which no fault can have removed."""
 INSTANCES_MAX = 2
-"""Of one service, at one client, at a time."""
+"""The most instances that one client has of one service at a time."""
 
 
 class Services(Workload):
@@ -55,7 +55,7 @@ class Services(Workload):
         return reserve((looking, Operations(changing_ns, last_ns)), default=Waits((0,) * test.concurrency))
 
     def long_fault_seconds(self, system: System, options: Options) -> float:
-        # The bound, and a second in which it is looked at.
+        # The discovery bound, plus a second to observe the result.
         bounds = system.membership_bounds(options)
         return 0.0 if bounds is None else bounds.discover + 1.0
 
@@ -84,7 +84,7 @@ class Services(Workload):
 
 
 class ServicesClient:
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, kv: Any) -> None:
         self._kv = kv
@@ -114,17 +114,17 @@ class Instance(msgspec.Struct, frozen=True):
 
 
 class Operations(msgspec.Struct, frozen=True):
-    """Each client has some instances at its own node, and looks for all. Never ends."""
+    """An endless generator in which each client changes instances at its own node, and queries for all."""
 
     changing_ns: int
-    """Until then."""
+    """The time at which the changes stop."""
     last_ns: int
-    """From then on one more is registered, by whoever can."""
+    """The time from which any client registers the last instance."""
     last_due: bool = True
     running: tuple[Instance, ...] = ()
-    """Those that are registered."""
+    """The instances that are registered."""
     count: int = 0
-    """How many there have been."""
+    """How many registrations have been invoked."""
 
     def op(self, context: Context) -> Step:
         process = context.some_free_process()
@@ -150,19 +150,18 @@ class Operations(msgspec.Struct, frozen=True):
     def update(self, context: Context, event: Op) -> Generator:
         if event.f != "register" or event.type == "invoke" or not isinstance(event.process, int):
             return self
-        if (
-            event.type != "ok"
-        ):  # if it was the last one, another client tries it: this one's agent may be dead
+        # If the last registration fails, any client retries it: this client's agent may be dead.
+        if event.type != "ok":
             return msgspec.structs.replace(self, last_due=self.last_due or event.time >= self.last_ns)
         new = Instance(event.process % context.concurrency, str(event.key), event.value)
         return msgspec.structs.replace(self, running=(*self.running, new))
 
 
 class Waits(msgspec.Struct, frozen=True):
-    """Each client waits for changes of one service. Never ends."""
+    """An endless generator in which each client sends blocking queries for one service."""
 
     seen: tuple[int, ...]
-    """The index that each thread was shown last; 0: none."""
+    """The last index that each thread saw, or 0."""
 
     def op(self, context: Context) -> Step:
         process = context.some_free_process()
@@ -174,12 +173,12 @@ class Waits(msgspec.Struct, frozen=True):
 
     def update(self, context: Context, event: Op) -> Generator:
         if event.type != "ok" or not isinstance(event.process, int) or not context.is_free(event.process):
-            return self  # nothing was shown, or too late: the thread has gone on without it
+            return self  # no result, or a late one: the thread has continued without it
         thread = event.process % context.concurrency
         if event.key != _waits_for(thread):
             return self
         shown = event.version or 0
-        index = shown if shown >= self.seen[thread] else 0  # as Consul asks of clients if it has fallen
+        index = shown if shown >= self.seen[thread] else 0  # Consul requires a reset if the index went back
         return Waits((*self.seen[:thread], index, *self.seen[thread + 1 :]))
 
 
@@ -188,7 +187,8 @@ def _waits_for(thread: int) -> str:
 
 
 def bound(test: Test) -> float:
-    """Seconds without a change after which services have to be found."""
+    """Return the seconds without a change after which queries must be exact. Raises SetupError if there are
+    none."""
     bounds = test.system.membership_bounds(test.options)
     if bounds is None or not bounds.discover:
         raise SetupError(

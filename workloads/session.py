@@ -1,12 +1,10 @@
-"""Sessions: what a client may rely on from one operation to its next, and what each server owes its readers.
+"""Session guarantees, such as read-your-writes, and the order of each server's reads.
 
-Every client writes and reads the same few keys, and reads a key again right after it has written it: that is
-how one finds out whether a session sees its own writes. Values are unique, and where the system tells
-versions they are recorded.
+Every client writes and reads the same few keys, and reads a key right after writing it. Values are unique,
+and versions are recorded if the system reports them.
 
-What is judged depends on how clients read. Stale reads promise nothing to a session; what they do promise is
-that each server goes only forward through one log, and that is checked; how far sessions see their writes,
-and how stale reads are, is measured and told.
+The checks depend on the read mode. Stale reads give no session guarantees, so these and the staleness are
+only measured. Each server must still move forward through one log, and that is checked.
 """
 
 from __future__ import annotations
@@ -32,7 +30,7 @@ from splitbrain.workloads._freshness import has_fresh_reads, has_ordered_servers
 
 KEYS = 3
 WRITES = 0.35
-"""Share of what is not the reading of one's own write."""
+"""The share of writes, not counting the read that follows each write."""
 
 
 class Session(Workload):
@@ -45,8 +43,8 @@ class Session(Workload):
         return Operations()
 
     def final_generator(self, test: Test) -> Source:
-        """Every client writes a key twice and reads it: faults may have let so little succeed that no session
-        did what a guarantee is about, and nothing could be said of it."""
+        """Return two writes and reads for each client. Under faults, too few may succeed to test any
+        guarantee."""
         return gen.any_of(
             *(gen.on_threads(partial(eq, thread), _last(thread)) for thread in range(test.final_threads))
         )
@@ -72,7 +70,7 @@ class Session(Workload):
 
 
 def _last(thread: int) -> Iterator[Operation]:
-    """A client's last operations. Values are counted downwards: nobody has written them before."""
+    """Yield a client's final operations. Their values are negative, so that they are unique."""
     key = f"s{thread % KEYS}"
     for value in (-2 * thread - 1, -2 * thread - 2):
         yield Operation("write", value, key)
@@ -80,7 +78,7 @@ def _last(thread: int) -> Iterator[Operation]:
 
 
 class SessionClient:
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, kv: KV) -> None:
         self._kv = kv
@@ -95,7 +93,7 @@ class SessionClient:
         if not isinstance(self._kv, Watching):
             return await self._kv.read(key)
         value, version = await self._kv.watch(key, 0, 0.0)
-        # The index of a missing key is the store's; of the key, nothing was written yet.
+        # A missing key has the store's index, but its own version is 0.
         return Versioned(value, version if value is not None else 0)
 
     async def close(self) -> None:
@@ -103,7 +101,8 @@ class SessionClient:
 
 
 class Operations(msgspec.Struct, frozen=True):
-    """Random reads and writes, and the reads that follow one's own writes. Never ends."""
+    """An endless generator of random reads and writes, in which a process reads each key that it has
+    written."""
 
     values: int = 0
     """How many values have been written."""
@@ -125,7 +124,7 @@ class Operations(msgspec.Struct, frozen=True):
         return Operation("write", value, key, some, context.time), Operations(value, self.wrote)
 
     def update(self, context: Context, event: Op) -> Generator:
-        # (Not free: the answer came late, and the thread has gone on as another session.)
+        # A process that is not free got its response late, and its thread has continued as another session.
         if event.f == "write" and event.type == "ok" and context.is_free(event.process):
             assert isinstance(event.process, int)
             return Operations(self.values, (*self.wrote, (event.process, event.key or "")))

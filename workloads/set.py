@@ -1,8 +1,7 @@
-"""A set that grows: every acknowledged element must be found again.
+"""A grow-only set: every acknowledged element must be found again.
 
-Each element is a key of its own under one prefix, and a read is one scan of the prefix. Reads go on during
-the run, so that it can be told when an element appeared and whether it ever vanished; at the end every client
-reads once more, for what is missing then is lost.
+Each element is a key under one prefix, and a read scans the prefix. Reads during the run show when an element
+appeared and whether it vanished. At the end every client reads once more, and a missing element is lost.
 """
 
 from __future__ import annotations
@@ -47,9 +46,9 @@ class Set(Workload):
     def checkers(self, test: Test) -> Sequence[Checker]:
         converges = test.promise.staleness if test.promise else None
         if converges is None and not test.fresh and test.script is not None and not test.script.final:
-            converges = math.inf  # only final reads tell a loss from a lag, and this scenario has none
+            converges = math.inf  # without final reads, a loss cannot be distinguished from a lag
         return (
-            # Without consistent reads nobody promises that a read is fresh, but nothing may be lost.
+            # Reads that are not consistent may be stale, but no element may be lost.
             SetFull(linearizable=test.fresh, converges=converges),
             *common_checkers(test),
         )
@@ -68,7 +67,7 @@ def _adds_and_reads() -> Iterator[Operation]:
 
 
 class SetClient:
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, kv: KV) -> None:
         self._kv = kv

@@ -1,10 +1,9 @@
-"""Blocking queries: half of the clients wait for changes, the other half make them.
+"""Blocking queries: half of the clients wait for changes, and the other half write.
 
-Each client that waits has a key of its own choice, and goes on from the index that it was shown last, as
-Consul asks of its clients: back to 0 if the index fell. The keys are written at different paces. One of them
-is written seldom, so that most who wait for it wait in vain, but then twice in a row: the second write meets
-those whom the first one has woken just as they begin to wait again, and if they miss it, nothing else wakes
-them.
+Each waiting client watches one key, from the last index that it saw. If the index goes back, it restarts from
+0, as Consul's documentation requires. The keys are written at different rates. One is written rarely, but
+then twice in a row. The second write races with the watchers that the first one woke, and if they miss it, no
+later write wakes them.
 """
 
 from __future__ import annotations
@@ -28,13 +27,13 @@ from splitbrain.workloads._freshness import has_fresh_reads, ordered_servers
 WAIT = 2.0
 """Seconds that a watch waits for a change."""
 WAKE = 1.5
-"""Seconds from a change to the answer, at most, in a cluster that is whole."""
+"""The most seconds from a change to the watch's response, in a healthy cluster."""
 PACES = (0.7, 0.28, 0.02)
-"""Shares of the writes that go to each key, the last one's in pairs."""
+"""The share of the writes that goes to each key. The last key's writes come in pairs."""
 
 
 class Watch(Workload):
-    """No missed wake-up, and an index that never goes back."""
+    """A blocking query misses no change, and its index never goes back."""
 
     name = "watch"
     rate = 60.0
@@ -49,7 +48,7 @@ class Watch(Workload):
         return float(operation.value["wait"]) if operation.f == "watch" else 0.0
 
     def recovery_seconds(self, test: Test) -> float:
-        # Delays count again once the cluster has had time to recover: then a few more waits.
+        # Delays are checked again once the cluster has had time to recover. Allow a few waits after that.
         return test.system.recovery_bound(test.options) + 2 * WAIT
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
@@ -66,7 +65,7 @@ class Watch(Workload):
 
 
 class WatchClient:
-    """Implements `harness.run.interpreter.Client`."""
+    """The workload's client, which translates operations into calls of the system's client."""
 
     def __init__(self, kv: Any) -> None:
         self._kv: KV = kv
@@ -88,17 +87,17 @@ class WatchClient:
 
 
 class Operations(msgspec.Struct, frozen=True):
-    """Watches by the upper half of the threads, writes by the lower one. Never ends."""
+    """An endless generator in which the upper half of the threads watch, and the lower half write."""
 
     seen: tuple[int, ...]
-    """The index that each thread was shown last; 0: none."""
+    """The last index that each thread saw, or 0."""
     values: int = 0
     """How many values have been written."""
     again: bool = False
-    """The second write of a pair is due."""
+    """Whether the second write of a pair is due."""
 
     def op(self, context: Context) -> Step:
-        # Who waits first: the writers are quick, and would never let them have a turn.
+        # Prefer watchers: the writers are fast, and would starve them.
         some = context.narrow(_watchers(context)).some_free_process()
         if some is None:
             some = context.some_free_process()
@@ -119,7 +118,7 @@ class Operations(msgspec.Struct, frozen=True):
         if event.f != "watch" or event.type != "ok" or not isinstance(event.process, int):
             return self
         if not context.is_free(event.process):
-            return self  # it came late, and the thread has gone on without it
+            return self  # a late response: the thread has continued without it
         thread = event.process % context.concurrency
         shown = event.value["index"]
         seen = shown if shown >= self.seen[thread] else 0
@@ -128,6 +127,6 @@ class Operations(msgspec.Struct, frozen=True):
 
 
 def _watchers(context: Context) -> int:
-    """The mask of the upper half of the clients' threads."""
+    """Return the mask of the upper half of the client threads."""
     half = context.concurrency // 2
     return context.client_mask >> half << half

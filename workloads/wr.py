@@ -1,8 +1,8 @@
-"""Transactions over registers: each reads a few keys and sets some, and all of it happens at one moment.
+"""Transactions over registers: each transaction atomically reads some keys and sets some.
 
-A register shows its last value alone, and in which order values came has to be inferred: `elle-py` sees less
-than in lists (`append`). But here is what lists never do: a transaction overwrites what it has not looked at,
-and such writes are sent without a guard, to come through whatever else is done.
+A register shows only its last value, so `elle-py` must infer the order of versions, and finds less than with
+lists (`append`). But only registers have blind writes, which overwrite a key that the transaction has not
+read. These are sent without a condition, so they commit despite concurrent transactions.
 
 Source: Jepsen's rw-register workload (jepsen.tests.cycle.wr).
 """

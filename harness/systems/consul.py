@@ -1,6 +1,6 @@
-"""Consul itself: proconsul's adapter with HashiCorp's program, and with what that does not let one set.
+"""The adapter for HashiCorp's Consul: proconsul's adapter, without the settings that Consul lacks.
 
-It is in no distribution: who has the binary puts it on PATH as `consul`, or says `--agent=/path/to/consul`.
+It runs `consul` from PATH, or `--agent=/path/to/consul`.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from splitbrain.harness.systems.proconsul import HTTP_PORT, SLACK, Proconsul, de
 from splitbrain.harness.worlds import Cluster
 
 _GOSSIP_KEYS = ("probe_interval", "probe_timeout", "gossip_interval", "suspicion_mult")
-"""All else is as in Serf's profile."""
+"""The gossip parameters that Consul lets users set. The others keep Serf's defaults."""
 PUSH_PULL_INTERVAL = 30.0
 RECONNECT_INTERVAL = 30.0
 TCP_TIMEOUT = 10.0
@@ -95,7 +95,7 @@ class _KV(ConsulKV):
 
 
 class Consul(Proconsul):
-    """One datacenter or several of Consul agents."""
+    """A cluster of Consul agents, in one or more datacenters."""
 
     name = "consul"
     packages = ()
@@ -150,7 +150,7 @@ class Consul(Proconsul):
         return {key: pool[key] for key in _GOSSIP_KEYS}
 
     def membership_bounds(self, options: Options) -> MembershipBounds:
-        """As proconsul's, by the same formulas, with Serf's own patience for members that it has lost."""
+        """Return the bounds by proconsul's formulas, but with Serf's default intervals for reconnecting."""
         probing, suspicion = detection(len(options.nodes) // options.datacenters)
         detect = probing + suspicion + SLACK
         converge = RECONNECT_INTERVAL + TCP_TIMEOUT + suspicion + PUSH_PULL_INTERVAL + SLACK

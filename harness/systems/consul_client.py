@@ -1,4 +1,4 @@
-"""Clients of Consul's HTTP API, as workloads use them.
+"""A client of Consul's HTTP API, which implements the client protocols.
 
 Rules
 -----
@@ -6,8 +6,8 @@ Rules
 2. Consul resends an RPC that it classes as a read when the connection ends (agent/consul/rpc.go, canRetry).
    `Internal.EventFire` and `Session.Renew` are classed as reads, and the error shown is the last attempt's.
    So no error of Consul proves that an event was not fired, or that a session was not renewed.
-3. An operation of several requests has one that decides it. After that one succeeds, no error is `Refused`.
-   The others are `auxiliary` if they may change a key.
+3. In an operation of several requests, one request decides the outcome. After that one succeeds, no error is
+   `Refused`. The others are marked `auxiliary` if they may change a key.
 """
 
 from __future__ import annotations
@@ -26,23 +26,24 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.http import Answer, HttpClient
 from splitbrain.harness.worlds.attempts import auxiliary
 
-# A lock is lost soon after its holder has fallen silent.
+# Short, so that a silent holder soon loses its lock.
 LOCK_TTL = "2s"
 
 SESSIONS_NODE = "splitbrain"
-"""Sessions of this node, which nobody ever sees die, last until they are not renewed."""
+"""A catalog node without an agent. It never fails a health check, so its sessions end only by their TTL."""
 
 CAS_TRIES = 3
-"""Of somebody who finds a free place in a semaphore, and another one there first."""
+"""How often a client tries to take a semaphore's free slot when other clients win the race."""
 
 DATACENTERS_MAX = 10
 
 REMEMBERED = 100
-"""Of what a client has read, for compare-and-sets that come later."""
+"""How many values a client caches with their indexes, for later compare-and-sets."""
 
 
 class FederatedClient(HttpClient):
-    """Asks for each key in the datacenter where it is at home (`System.datacenters_max`)."""
+    """An HTTP client that sends each key's request to the datacenter that owns it
+    (`System.datacenters_max`)."""
 
     async def request(
         self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] | None = None
@@ -63,23 +64,24 @@ class ConsulKV:
     def __init__(
         self, client: HttpClient, reads: str, name: Callable[[str], str] = lambda node: node
     ) -> None:
-        """`name`: what a node is called in the cluster now."""
+        """Wrap `client`. `name` returns a node's current name in the cluster, which a rename may have
+        changed."""
         self._client = client
         self._name = name
         self._query = {"consistent": "?consistent", "default": "", "stale": "?stale"}[reads]
         self._read: dict[tuple[str, bytes], int] = {}
-        """The indexes of the values that this client has read, the latest ones."""
+        """The indexes of the latest values that this client has read, by key and value."""
         self._sessions: dict[str, str] = {}
-        """By the keys that they were to lock."""
+        """The session of each lock, by key."""
         self._leases: dict[str, tuple[str, int]] = {}
-        """By the names of what is led or entered: the session, and the term."""
+        """The session and the term of each election and semaphore, by name."""
 
     async def read(self, key: str) -> Any:
         entry = await self._entry(key, self._query)
         if entry is None:
             return None
         value = base64.b64decode(entry["Value"])
-        self._read.pop((key, value), None)  # the latest is the last
+        self._read.pop((key, value), None)  # move it to the end of the cache
         self._read[key, value] = entry["ModifyIndex"]
         if len(self._read) > REMEMBERED:
             del self._read[next(iter(self._read))]
@@ -99,7 +101,7 @@ class ConsulKV:
             raise Refused("PUT answered false")
 
     async def cas(self, key: str, old: Any, new: Any) -> bool:
-        # The index ties the write to the value read: if anything was written in between, it is refused.
+        # The index ties the write to the value that was read, so any write in between makes it fail.
         index = self._read.get((key, msgspec.json.encode(old)))
         if index is not None and await self._put(f"/v1/kv/{quote(key)}?cas={index}", new):
             return True
@@ -143,12 +145,12 @@ class ConsulKV:
         await self._end_session(key)
 
     async def _end_session(self, key: str) -> None:
-        """It frees the lock, if it has it."""
+        """Destroy the key's session, if any, which releases its lock."""
         if key in self._sessions:
             checked(await self._client.request("PUT", f"/v1/session/destroy/{self._sessions[key]}"))
             del self._sessions[key]
 
-    # --- For as long as a session is renewed, nobody else has what it holds
+    # --- Electing and Semaphores: a session keeps what it holds for as long as it is renewed
 
     async def lead(self, name: str, seconds: float) -> int:
         if (term := await self._renewed(name)) is not None:
@@ -157,7 +159,7 @@ class ConsulKV:
         if not await self._put(f"/v1/kv/{quote(name)}?acquire={session}", None):
             await self._give_up(session)
             raise Refused("another one leads")
-        self._leases[name] = session, 0  # whatever is answered next
+        self._leases[name] = session, 0  # keep the session even if the next read fails
         try:
             entry = await self._entry(name, "?consistent")
         except Refused as error:
@@ -170,7 +172,7 @@ class ConsulKV:
     async def resign(self, name: str) -> None:
         if name not in self._leases:
             return
-        # Whoever frees it himself has no delay.
+        # An explicit release has no lock delay.
         await self._put(f"/v1/kv/{quote(name)}?release={self._leases[name][0]}", None)
         try:
             await self.leave(name)
@@ -182,8 +184,10 @@ class ConsulKV:
         return None if entry is None or not entry.get("Session") else int(entry["LockIndex"])
 
     async def enter(self, name: str, places: int, seconds: float) -> None:
-        """As Consul's own client does (api/semaphore.go): a key for each that wants to enter, which goes with
-        his session, and one that says who has."""
+        """Take a slot as Consul's own client does (api/semaphore.go).
+
+        Each contender creates a key that is deleted with its session, and one more key lists the holders.
+        """
         if await self._renewed(name) is not None:
             return
         session = await self._timed_session(seconds, {"LockDelay": "0s", "Behavior": "delete"})
@@ -212,7 +216,8 @@ class ConsulKV:
             del self._leases[name]
 
     async def _renewed(self, name: str) -> int | None:
-        """The term, if this client still has what it had."""
+        """Renew the session for `name` and return its term, or None if the client has no live session for
+        it."""
         if name not in self._leases:
             return None
         session, term = self._leases[name]
@@ -224,8 +229,8 @@ class ConsulKV:
         return term
 
     async def _leader_session(self, seconds: float) -> str:
-        """Create a session whose keys no other session gets for so many seconds after each renewal."""
-        # It may end with its node, too: the lock delay covers that case.
+        """Create a session whose keys no other session can acquire for `seconds` after each renewal."""
+        # The session also ends if its node fails. The lock delay covers that case.
         return await self._session({"TTL": _milliseconds(seconds), "LockDelay": _milliseconds(seconds)})
 
     async def _timed_session(self, seconds: float, given: Mapping[str, Any]) -> str:
@@ -241,14 +246,14 @@ class ConsulKV:
         return id_
 
     async def _prepare(self, path: str, content: Any) -> Answer:
-        """A request whose outcome does not matter: alone it changes nothing for anybody."""
+        """Send a request that has no visible effect by itself. Any error is therefore Refused."""
         try:
             return checked(await self._client.request("PUT", path, msgspec.json.encode(content)))
         except Indeterminate as error:
             raise Refused(str(error)) from error
 
     async def _give_up(self, session: str) -> None:
-        """It ends by itself, if nobody hears that it may."""
+        """Try to destroy a session. If that fails, its TTL ends it."""
         try:
             with auxiliary():
                 await self._client.request("PUT", f"/v1/session/destroy/{session}")
@@ -266,7 +271,7 @@ class ConsulKV:
         return [event["Name"] for event in msgspec.json.decode(answer.body)]
 
     async def register(self, service: str, instance: str) -> None:
-        # It is well, and says so once a day.
+        # The check passes for a day without any update.
         check = {"TTL": "24h", "Status": "passing"}
         given = {"ID": f"{service}-{instance}", "Name": service, "Check": check}
         checked(await self._client.request("PUT", "/v1/agent/service/register", msgspec.json.encode(given)))
@@ -274,7 +279,7 @@ class ConsulKV:
     async def deregister(self, service: str, instance: str) -> None:
         path = f"/v1/agent/service/deregister/{quote(f'{service}-{instance}', safe='')}"
         answer = await self._client.request("PUT", path)
-        if answer.status != 404:  # else it does not run there: what was wanted
+        if answer.status != 404:  # a 404 means that it is not registered
             checked(answer)
 
     async def discover(self, service: str, index: int, wait: float) -> Versioned:
@@ -287,13 +292,13 @@ class ConsulKV:
     async def nearest(self, service: str) -> tuple[str, list[str]]:
         path = f"/v1/query/{quote(service, safe='')}/execute"
         answer = await self._client.request("GET", path)
-        if answer.status == 404:  # nobody has asked in this datacenter yet
+        if answer.status == 404:  # the query is not defined in this datacenter yet
             wanted = {"Service": service, "OnlyPassing": True, "Failover": {"NearestN": DATACENTERS_MAX}}
             defined = msgspec.json.encode({"Name": service, "Service": wanted})
             try:
                 checked(await self._client.request("POST", "/v1/query", defined))
             except Indeterminate:
-                pass  # or somebody else was quicker
+                pass  # another client may have defined it first
             answer = await self._client.request("GET", path)
         found = msgspec.json.decode(checked(answer).body)
         names = [one["Service"]["ID"].removeprefix(f"{service}-") for one in found["Nodes"]]
@@ -359,7 +364,7 @@ class ConsulKV:
 
 
 def _until(index: int, wait: float) -> str:
-    """The parameters of a blocking query; none if it is to be answered at once."""
+    """Return the query parameters of a blocking query, or none if `index` is 0."""
     return f"&index={index}&wait={_milliseconds(wait)}" if index else ""
 
 
@@ -368,7 +373,7 @@ def _index(answer: Answer) -> int:
 
 
 def _seconds_between(one: Mapping[str, Any], other: Mapping[str, Any]) -> float:
-    """By their coordinates, as `consul rtt` has it (command/rtt)."""
+    """Return the round-trip time between two coordinates, as `consul rtt` computes it (command/rtt)."""
     seconds: float = math.dist(one["Vec"], other["Vec"]) + one["Height"] + other["Height"]
     adjusted: float = seconds + one["Adjustment"] + other["Adjustment"]
     return adjusted if adjusted > 0 else seconds

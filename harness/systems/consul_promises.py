@@ -1,8 +1,8 @@
 """What proconsul and Consul promise of each workload.
 
 proconsul's promises are those of docs/proconsul.md. Consul's documentation promises less: it bounds neither
-the staleness of default reads nor the error of coordinates, it guarantees no delivery of events, and it lets
-the index of a blocking query go back.
+the staleness of default reads nor the error of coordinates, it does not guarantee the delivery of events, and
+it lets the index of a blocking query go back.
 """
 
 from __future__ import annotations

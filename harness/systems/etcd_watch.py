@@ -20,14 +20,14 @@ _READ_BYTES = 1 << 20
 
 
 class WatchStream:
-    """One connection. A watch changes nothing, so every failure is `Refused`."""
+    """The connection of one watch. A watch changes nothing, so every failure is `Refused`."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
         self._writer = writer
         self._parser = HttpResponseParser(self)
         self._body = bytearray()
-        """What has arrived and was not returned yet: one response a line."""
+        """The received bytes that were not returned yet. Each line is one response."""
         self._is_complete = False
         writer.write(_HEAD)
 
@@ -38,7 +38,7 @@ class WatchStream:
         self._writer.write(b"%x\r\n%s\r\n" % (len(body), body))
 
     def has_response(self) -> bool:
-        """Whether `receive` returns without waiting."""
+        """Return whether `receive` would return without waiting."""
         return b"\n" in self._body
 
     async def receive(self) -> dict[str, Any]:
@@ -67,7 +67,7 @@ class WatchStream:
                 f"the watch has ended: {self._body.decode(errors='replace') or 'connection closed'}"
             )
 
-    # --- What the parser calls
+    # --- Callbacks of the parser
 
     def on_body(self, data: bytes) -> None:
         self._body += data

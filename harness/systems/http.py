@@ -1,19 +1,18 @@
-"""HTTP to one node of a cluster, told apart by what a failure means.
+"""An HTTP client for one node, which distinguishes requests that were not sent from those in doubt.
 
 Rules
 -----
-1. What was not sent has not happened: no connection, or one that was lost before a byte went out, is
-   `Refused`. Once a byte may have left, anything but a whole answer is `Indeterminate`.
-2. Nothing is ever sent twice: a client that resends a PUT over a dropped connection turns its own first try
-   into a foreign write, and a checker into a liar. (HTTP clients resend "idempotent" methods by themselves,
-   most of them; hence one of our own, around the parser of llhttp.)
-3. An answer belongs to the one request that is under way. What comes when nothing was asked, or after a
-   request that was given up, ends the connection. So does whatever is not HTTP, or more than the limits.
-4. A connection is kept for the next request if the server keeps it, and is looked at before that: one that
-   has ended meanwhile costs a new connection, and no doubt. If its end arrives only after the request has
-   left, that is `Indeterminate`, as nobody knows which came first.
+1. A request that was not sent had no effect. A failed connection, or one that was lost before the first byte
+   went out, is `Refused`. Once a byte may have left, anything but a complete response is `Indeterminate`.
+2. No request is sent twice. If a client resent a PUT after a dropped connection, the first attempt could
+   apply as a write that the history lacks, and the checker would raise a false alarm. Most HTTP clients retry
+   "idempotent" methods by themselves, which is why this one is built directly on llhttp's parser.
+3. A response belongs to the one request in flight. The connection is closed on data that arrives without a
+   request or after a cancelled one, on data that is not HTTP, and on a response that exceeds the limits.
+4. A keep-alive connection is checked before it is reused, and replaced if the server has closed it. If the
+   close arrives only after the request has left, the outcome is `Indeterminate`: the order is unknown.
 
-An `asyncio.Protocol` on whatever transport the cluster gives: no buffers, tasks or time-outs of its own.
+It is an `asyncio.Protocol` on the cluster's transport, without buffers, tasks or timeouts of its own.
 """
 
 from __future__ import annotations
@@ -29,28 +28,35 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.worlds import Cluster
 
 HEAD_BYTES_MAX = 64 * 1024
-"""Of status line and headers, as far as they come without the rest."""
+"""The most bytes that may arrive before the status line and headers are complete."""
 
 ANSWER_BYTES_MAX = 256 * 1024 * 1024
-"""Of a whole answer, as it is sent. (proconsul's may have 64 MiB, before base64.)"""
+"""The most bytes of a whole response. proconsul's may have 64 MiB before base64 encoding."""
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What a node said. Header names are in lower case."""
+    """An HTTP response. Header names are in lower case."""
 
     status: int
     headers: Mapping[str, str]
     body: bytes
 
     def text(self) -> str:
+        """Return the body as text, without surrounding whitespace."""
         return self.body.decode(errors="replace").strip()
 
 
 class HttpClient:
-    """One keep-alive connection to one node's port, opened on first use and again after it was lost.
+    """A keep-alive connection to one port of a node. It opens on first use, and again after it was lost.
 
-    One request at a time, bounded by whoever awaits it: cancelling a request closes the connection.
+    It sends one request at a time, and never retries. It has no timeout: cancelling a request closes the
+    connection. For example::
+
+        client = HttpClient(cluster, "n1", 8500)
+        response = await client.request("GET", "/v1/status/leader")
+        print(response.status, response.text())
+        await client.close()
     """
 
     def __init__(self, cluster: Cluster, node: str, port: int) -> None:
@@ -62,9 +68,10 @@ class HttpClient:
     async def request(
         self, method: str, path: str, body: bytes = b"", headers: Mapping[str, str] | None = None
     ) -> Answer:
-        """Send once. `path` is percent-encoded, with its query.
+        """Send one request, and return the response, whatever its status.
 
-        Raises Refused (not sent) or Indeterminate (sent, and no answer).
+        `path` includes the query, and must be percent-encoded. Raises `Refused` if the request was not sent,
+        and `Indeterminate` if it was sent but no complete response arrived.
         """
         if not path.isascii() or not path.isprintable() or " " in path:
             raise ValueError(f"{path!r} is not percent-encoded")
@@ -91,20 +98,21 @@ class HttpClient:
         return connection
 
     async def close(self) -> None:
+        """Close the connection, without waiting for the node."""
         if self._connection is not None:
             self._connection.abort()
 
 
 class _Connection(asyncio.Protocol):
-    """One connection, and what the parser calls while an answer comes in."""
+    """One connection, with the callbacks of its transport and of its parser."""
 
     def __init__(self, node: str) -> None:
         self._node = node
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
         self._answer: asyncio.Future[Answer] | None = None
-        """Of the request under way."""
-        # Of the answer, as far as it has come:
+        """The response to the request in flight."""
+        # The part of the response that has arrived:
         self._parser = HttpResponseParser(self)
         self._bytes = 0
         self._status = 0
@@ -114,11 +122,11 @@ class _Connection(asyncio.Protocol):
         self._keep_alive = False
 
     def is_open(self) -> bool:
-        """Whether a request can be sent, as far as one can know."""
+        """Return whether the connection is not known to be closed."""
         return self._transport is not None and not self._transport.is_closing()
 
     async def ask(self, request: bytes) -> Answer:
-        """Send it and await the answer. Raises Indeterminate."""
+        """Send the request and wait for its response. Raises Indeterminate."""
         if self._answer is not None:
             raise RuntimeError("one request at a time")
         assert self._transport is not None
@@ -134,12 +142,12 @@ class _Connection(asyncio.Protocol):
                 self.abort()
 
     def abort(self) -> None:
-        # Not closed in order: a peer that is paused or cut off would hold that back for minutes.
+        # An orderly close would wait for minutes if the peer is paused or cut off.
         if self._transport is not None:
             self._transport.abort()
 
     def _expect(self) -> None:
-        """The first byte of an answer is next."""
+        """Reset the state for the next response."""
         self._bytes, self._status, self._keep_alive = 0, 0, False
         self._headers, self._body = {}, []
 
@@ -149,10 +157,10 @@ class _Connection(asyncio.Protocol):
         self._keep_alive = False
         self.abort()
 
-    # --- What the transport calls
+    # --- Callbacks of the transport
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's are none by inheritance
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transports are not subclasses
 
     def data_received(self, data: bytes) -> None:
         try:
@@ -176,7 +184,7 @@ class _Connection(asyncio.Protocol):
         self._fail(str(exc) if exc else "the connection was lost")
         self._transport = None
 
-    # --- What the parser calls
+    # --- Callbacks of the parser
 
     def on_message_begin(self) -> None:
         if self._answer is None or self._answer.done():
@@ -184,7 +192,7 @@ class _Connection(asyncio.Protocol):
 
     def on_header(self, name: bytes, value: bytes) -> None:
         if self._status:
-            return  # behind the body: nothing that anybody needs
+            return  # trailers are ignored
         key, text = name.decode("latin-1").lower(), value.decode("latin-1")
         known = self._headers.get(key)
         self._headers[key] = text if known is None else f"{known}, {text}"
@@ -197,9 +205,9 @@ class _Connection(asyncio.Protocol):
 
     def on_message_complete(self) -> None:
         assert self._answer is not None
-        if self._status < 200:  # "100 Continue" and the like: the answer is yet to come
+        if self._status < 200:  # "100 Continue" and the like: the final response follows
             self._expect()
             return
         self._keep_alive = self._parser.should_keep_alive()
-        if not self._answer.done():  # given up a moment ago
+        if not self._answer.done():  # the caller may have just cancelled it
             self._answer.set_result(Answer(self._status, self._headers, b"".join(self._body)))

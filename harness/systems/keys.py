@@ -1,8 +1,8 @@
-"""Keys of a run's own, in a store that had others before and keeps them after it.
+"""A key prefix that isolates a run from the existing data of an adopted store.
 
-Workloads take every key for new: that of an earlier run, or of the store's owner, would be a value that
-nobody ever wrote. So all keys of a run begin with its own name there, which neither the workload nor the
-history sees.
+Workloads assume that every key starts empty. A key of an earlier run, or of the store's owner, would look
+like a value that no client wrote. So a run's keys get a prefix with its name, which the workload and the
+history do not see.
 """
 
 from __future__ import annotations
@@ -47,14 +47,13 @@ _NAMING_A_KEY = (
     "commit_offset",
     "committed_offset",
 )
-"""The methods of clients (`harness.systems.clients`) whose first argument is a key, or a name that others may
-have, too."""
+"""The client methods (`harness.systems.clients`) whose first argument is a key or another shared name."""
 _NAMING_KEYS = ("scan", "read_all", "write_all", "perform", "events")
-"""Those that name several, or answer with them."""
+"""The client methods that take or return several keys."""
 
 
 class Below:
-    """A client for whom every key is below a prefix. It has the methods that `client` has, and no others."""
+    """A wrapper that adds a prefix to every key. It has the same methods as `client`."""
 
     def __init__(self, prefix: str, client: Any) -> None:
         self._client = client
@@ -106,7 +105,7 @@ class _Below:
 
 
 def legible(value: str | None) -> Any:
-    """Any key's value, as stores send it: JSON if it is a run's, and else the text that it is."""
+    """Decode a base64 value: as JSON if it parses, as a run's values do, and otherwise as text."""
     data = base64.b64decode(value or "")
     try:
         return msgspec.json.decode(data)

@@ -19,21 +19,21 @@ from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.instants import VirtualTime, await_idle
 
 _OWN_INSTANT_SECONDS = 2e-9
-"""A request begins this much after its cause, because a fault or a client may act in the instants before."""
+"""The delay before a request, which gives it an instant in which no fault or client acts."""
 
 
 class Lookup(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """One request, written [at, node, timeout]."""
+    """One request for the leader, stored as [at, node, timeout]."""
 
     at: Annotated[float, msgspec.Meta(ge=0)]
     node: str
     """The first node of the datacenter whose leader is asked for."""
     timeout: float | None = None
-    """Seconds after which the nemesis gave the request up, if it did."""
+    """The seconds after which the nemesis cancelled the request, if it did."""
 
 
 class Lookups:
-    """Sends the requests of one run. `now` returns the run's time in nanoseconds."""
+    """The sender and recorder of one run's requests. `now` returns the run's time in nanoseconds."""
 
     def __init__(self, now: Callable[[], int] = lambda: 0) -> None:
         self._now = now

@@ -1,8 +1,8 @@
-"""Programs that speak Maelstrom's protocol, in any language: docs/challenges.md.
+"""The adapter for programs that speak Maelstrom's protocol, in any language: docs/challenges.md.
 
     splitbrain test --system=maelstrom --agent=./broadcast.py --workload=set --nemesis=partition
 
-Each node runs the program below a `relay`, which is its network. The `hub` in the harness connects the
+Each node runs the program under a `relay`, which is its network. The `hub` in the harness connects the
 relays with each `client` and with the `services`, and keeps a `journal` of all messages.
 """
 
@@ -32,7 +32,8 @@ ELECTION_SECONDS = 5.0
 
 
 class Maelstrom(System):
-    """One program a node. Implements `protocol.Transparent` and `RejectsProbes`."""
+    """A cluster that runs one program on each node. It implements `protocol.Transparent` and
+    `RejectsProbes`."""
 
     name = "maelstrom"
     settings = Settings.__struct_fields__
@@ -43,7 +44,7 @@ class Maelstrom(System):
     def promises(self, options: Options) -> Mapping[str, Promise]:
         try:
             settings = Settings.of(options.extra)
-        except ValueError:  # `missing` tells
+        except ValueError:  # `missing` reports the error
             settings = Settings()
         lag = settings.convergence
         at_last = f"{lag:g} s after the last write and fault"
@@ -99,7 +100,10 @@ class Maelstrom(System):
             raise SetupError(self._hub_of(cluster, options).explain(str(error))) from error
 
     def is_serving_despite(self, error: str, *, starting_for: float = 0.0) -> bool:
-        """Maelstrom sends no probes, so a program may reject ours, which read keys before any write."""
+        """Return whether the error shows a serving node.
+
+        Maelstrom sends no probes, so a program may reject the harness's, which read keys before any write.
+        """
         found = re.match(r"error (\w+):", error)
         if found is None:
             return False
@@ -122,5 +126,6 @@ class Maelstrom(System):
 
 
 def _absolute(command: Sequence[str]) -> list[str]:
-    """A node has a working directory of its own, and the user named files from another: `ruby node.rb`."""
+    """Make the file names in a command such as `ruby node.rb` absolute, since a node runs in another
+    directory."""
     return [os.path.abspath(word) if os.path.isfile(word) else word for word in command]

@@ -1,4 +1,5 @@
-"""The operations of workloads, as Maelstrom's requests (its doc/workloads.md and doc/protocol.md)."""
+"""A client that translates operations into Maelstrom's requests (its doc/workloads.md and
+doc/protocol.md)."""
 
 from __future__ import annotations
 
@@ -23,9 +24,9 @@ class Client:
         self._hub, self._node, self._name = hub, node, next(hub.clients)
 
     async def _ask(self, type_: str, returns: tuple[str, Any] | None = None, /, **fields: Any) -> Any:
-        """One request. `returns`: name and type of the reply's field that is the result.
+        """Send one request, and return the reply's field whose name and type `returns` gives.
 
-        Raises Refused and Indeterminate by the code of an error, and SetupError for a malformed reply.
+        Raises Refused or Indeterminate, depending on an error's code, and SetupError for a malformed reply.
         """
         reply = await self._hub.ask(self._name, self._node, {"type": type_, **fields})
         if reply.get("type") == "error":
@@ -69,7 +70,7 @@ class Client:
         broadcast = self._hub.settings.set == "broadcast"
         if broadcast:  # a run begins with a read of every node
             await self._hub.introduce(self._node)
-        # An empty slice of Go's is null.
+        # Go encodes a nil slice as null.
         elements = await self._ask("read", ("messages" if broadcast else "value", list[int] | None))
         return {f"{prefix}{one}": one for one in elements or ()}
 
@@ -128,7 +129,7 @@ class Client:
         return (offsets or {}).get(key)
 
     async def close(self) -> None:
-        """The connection belongs to the hub."""
+        """Do nothing: the hub owns the connection."""
 
 
 class _Definite(Refused):
@@ -138,6 +139,7 @@ class _Definite(Refused):
 
 
 def _number(key: str) -> int:
-    """Maelstrom's keys are integers, and typed programs rely on it: "r7" is 7. Only probes have no number."""
+    """Convert a key such as "r7" to the integer that Maelstrom's programs expect. Only probes have no
+    number."""
     digits = re.search(r"\d+$", key)
     return int(digits[0]) if digits else _UNNUMBERED

@@ -1,5 +1,7 @@
-"""The harness's end of a Maelstrom network: it initializes nodes, and carries the messages of clients and
-services. No fault touches these messages."""
+"""The harness's end of a Maelstrom network.
+
+It initializes the nodes, and carries the messages of clients and services, which no fault affects.
+"""
 
 from __future__ import annotations
 
@@ -27,13 +29,13 @@ _HUB = "c0"
 _CLIENT = re.compile(r"c\d+")
 _RETRY_SECONDS = 0.02
 _UNMATCHED_MAX = 3
-"""Requests in a row whose only reply lacks `in_reply_to`, before the node's first proper reply."""
+"""How many requests may get only a reply without `in_reply_to`, before a node's first proper reply."""
 FIRST_N0 = "add --setting=first=n0"
 
 
 @dataclass
 class _Process:
-    """One life of a node's program."""
+    """The state of one process of a node's program, from its start to its exit."""
 
     writer: asyncio.StreamWriter | None = None
     ready: bool = False
@@ -44,7 +46,7 @@ class _Process:
 
 
 class Hub:
-    """Belongs to one run."""
+    """The connections of one run to all its relays."""
 
     def __init__(self, cluster: Cluster, settings: Settings) -> None:
         self.cluster, self.settings = cluster, settings
@@ -68,14 +70,14 @@ class Hub:
         """By client and msg_id: the node that was asked, and the reply."""
 
     def started(self, node: str) -> None:
-        """The node has a new process."""
+        """Connect to the node's new process in the background, and initialize it."""
         if node in self._attending:
             self._attending[node].cancel()
         self._processes[node] = process = _Process()
         self._attending[node] = asyncio.create_task(self._attend(node, process))
 
     def check_ready(self, node: str) -> None:
-        """Raises Refused if the node takes no requests, and SetupError if a program broke the protocol."""
+        """Raise Refused if the node takes no requests, and SetupError if a program broke the protocol."""
         if self._mistake:
             raise SetupError(self._mistake)
         if self._processes[node].writer is None:
@@ -85,14 +87,17 @@ class Hub:
             raise Refused(f"{node} has not answered `init`: {why}")
 
     async def ask(self, client: str, node: str, body: Body) -> Body:
-        """The body of the reply, from any node. Raises Indeterminate, and as `check_ready` does."""
+        """Send a request, and return the body of its reply, which any node may send.
+
+        Raises Indeterminate if the node exits, and what `check_ready` raises.
+        """
         self.check_ready(node)
         reply = await self._request(client, node, body)
         self._answering.add(node)
         return reply
 
     async def introduce(self, node: str) -> None:
-        """Send `topology`, once in the life of a process. Later processes get it right after `init`."""
+        """Send `topology` to the node's process, once. Later processes get it right after `init`."""
         self._broadcasting = True
         process = self._processes[node]
         if not process.has_topology:
@@ -100,7 +105,7 @@ class Hub:
             await self._request(_HUB, node, {"type": "topology", "topology": topology})
             process.has_topology = True
 
-    # --- A process's life
+    # --- The connection to a process
 
     async def _attend(self, node: str, process: _Process) -> None:
         try:
@@ -131,7 +136,7 @@ class Hub:
 
     async def _initialize(self, node: str, process: _Process, writer: asyncio.StreamWriter) -> None:
         await self._all_listen.wait()  # a program may greet its peers at once
-        with suppress(Refused, Indeterminate, SetupError):  # `check_ready` tells
+        with suppress(Refused, Indeterminate, SetupError):  # `check_ready` reports the error
             if not process.ready:
                 init = {"type": "init", "node_id": self.names[node], "node_ids": list(self._nodes)}
                 await self._request(_HUB, node, init)
@@ -158,7 +163,8 @@ class Hub:
             del self._requests[client, msg_id]
 
     def _count_unmatched(self, node: str) -> None:
-        """After a timeout, end the set-up of a node that would never become ready, with the remedy."""
+        """Count a timeout caused by a missing `in_reply_to`. After a few, fail the setup and name the
+        remedy."""
         if node not in self._answering and (mistake := self._describe_unmatched(node)):
             self._processes[node].unmatched = ""
             self._unmatched[node] += 1
@@ -208,7 +214,10 @@ class Hub:
         return f"{first} (if the program numbers the nodes from n0, {FIRST_N0}){newline}{log}"
 
     def reject(self, mistake: str) -> SetupError:
-        """A program broke the protocol. Only the first mistake is told: it would come a thousand times."""
+        """Fail all requests because a program broke the protocol, and return the error.
+
+        Only the first mistake is reported, because it usually repeats.
+        """
         self._mistake = self._mistake or mistake
         for _, reply in self._requests.values():
             if not reply.done():
@@ -220,7 +229,7 @@ class Hub:
 
 
 async def _connect(cluster: Cluster, node: str) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """As `asyncio.open_connection`, to the node's relay. Raises OSError."""
+    """Open a connection to the node's relay. Raises OSError."""
     reader = asyncio.StreamReader(limit=relay.REPORT_MAX)
     protocol = asyncio.StreamReaderProtocol(reader)
     transport, _ = await cluster.connect(lambda: protocol, node, relay.HUB_PORT)

@@ -1,6 +1,6 @@
-"""Every message of a run, with the times at which it was sent and delivered: for the report's picture.
+"""The log of a run's messages, with their times of sending and delivery, for the report's diagram.
 
-Relays report times of their own monotonic clocks, which may be on other machines. The report that reached the
+Relays report times on their own monotonic clocks, which may be on other machines. The report that reached the
 hub fastest gives a clock's offset.
 """
 
@@ -14,30 +14,31 @@ from typing import Any
 import msgspec
 
 MESSAGES_MAX = 200_000
-"""Later messages are counted, and not kept."""
+"""The most messages that are kept. Later ones are only counted."""
 
 
 class Report(msgspec.Struct):
-    """A relay's line to the hub: its program wrote a message, or got a message if `to` is None."""
+    """A relay's report to the hub that its program sent a message or, if `to` is None, received one."""
 
     at: float
     id: str
     to: str | None = None
     says: str = ""
     body: dict[str, Any] | None = None
-    """Of a message that is not for a node."""
+    """The message's body, if it is addressed to a client or a service."""
     mistake: str = ""
-    """The limit that the program's output has exceeded. Such a report is about no message."""
+    """The limit that the program's output has exceeded. A report with this field describes no message."""
 
 
 @dataclass(slots=True)
 class Clock:
-    """A clock, by the seconds that the hub's clock is ahead of it."""
+    """A relay's clock. `offset` is the number of seconds by which the hub's clock is ahead of it."""
 
     offset: float = math.inf
 
     def read(self, at: float, now: float) -> Moment:
-        """The clock showed `at` before the hub's showed `now`."""
+        """Return the moment at which this clock showed `at`, and refine the offset: the report arrived at
+        `now`."""
         self.offset = min(self.offset, now - at)
         return self, at
 
@@ -46,7 +47,8 @@ Moment = tuple[Clock, float]
 
 
 class Journal:
-    """A delivery may be reported before the sending: each relay has a connection of its own."""
+    """The messages of one run. A delivery may be reported before its sending, since relays report
+    separately."""
 
     def __init__(self) -> None:
         self._sent: dict[str, tuple[Moment, str, str, str]] = {}
@@ -60,12 +62,12 @@ class Journal:
             self._left_out += 1
 
     def delivered(self, id_: str, moment: Moment) -> None:
-        """Of a duplicated message the first delivery counts."""
+        """Record a delivery. For a duplicated message, only the first one counts."""
         if not self._left_out or id_ in self._sent:
             self._delivered.setdefault(id_, moment)
 
     def steps(self) -> list[dict[str, Any]]:
-        """With the fields of `protocol.Step`, in the order of time."""
+        """Return the messages in time order, with the fields of `protocol.Step`."""
         steps = sorted(self._steps(), key=lambda step: step["at"])
         if steps:
             steps[0]["left_out"] = self._left_out

@@ -29,14 +29,15 @@ from typing import Any
 
 HUB_PORT, PEER_PORT = 7000, 7001
 LINE_MAX = 1 << 26
-"""Bytes in a line of the program's output."""
+"""The most bytes in a line of the program's output."""
 REPORT_MAX = 8 * LINE_MAX
-"""Bytes in a line between the relay and the hub. Encoding a message again can make it longer."""
+"""The most bytes in a line between the relay and the hub. Encoding a message again can make it longer."""
 NESTING_MAX = 128
-"""Of a message to a client or a service. Messages between nodes may nest as deeply as Python can parse."""
+"""The deepest nesting of a message to a client or a service. Messages between nodes have only Python's
+limit."""
 DATAGRAM_MAX = 16_000
 CONNECT_MS = 900
-"""Less than TCP waits before it tries again: a cut loses a large message, as it loses a datagram."""
+"""The timeout of a large message's connection. It ends before TCP retries, so a cut loses the message."""
 EXCERPT_MAX = 300
 _EARLY_MAX = 10_000
 _WARNINGS_MAX = 1000
@@ -45,7 +46,7 @@ _SO_RXQ_OVFL = 40
 
 
 def excerpt(body: dict[str, Any]) -> str:
-    """A message's body for people: `write key=1 value=7 #12`, `write_ok re #12`."""
+    """Return a short, readable form of a message's body: `write key=1 value=7 #12`, `write_ok re #12`."""
     fields = " ".join(
         f"{name}={json.dumps(value, separators=(',', ':'))}"
         for name, value in body.items()
@@ -67,14 +68,14 @@ class _OverLimit(Exception):
 
 
 class Relay:
-    """Carries the messages of one process of the program."""
+    """The network of one process of the program."""
 
     def __init__(self, node: str, addresses: dict[str, str], program: asyncio.subprocess.Process) -> None:
         self._node, self._addresses, self._program = node, addresses, program
         life = os.urandom(4).hex()
         self._ids = (f"{life}.{number}" for number in itertools.count())
         self._early: deque[bytes] | None = deque(maxlen=_EARLY_MAX)
-        """Messages of other nodes, until the program is initialized."""
+        """Messages from other nodes, buffered until the program is initialized."""
         self._hub: asyncio.StreamWriter | None = None
         self._sending: set[asyncio.Task[None]] = set()
         self._overflowed = 0
@@ -88,7 +89,7 @@ class Relay:
         self._socket.bind((addresses[node], PEER_PORT))
 
     async def run(self) -> None:
-        """Returns when the program closes its output."""
+        """Relay messages until the program closes its output."""
         asyncio.get_running_loop().add_reader(self._socket, self._read_datagrams)
         peers = await asyncio.start_server(
             self._read_large, self._addresses[self._node], PEER_PORT, backlog=4096
@@ -158,7 +159,7 @@ class Relay:
         try:
             with socket.socket() as stream:
                 stream.setblocking(False)
-                # The kernel keeps the time, so a relay that stalls loses nothing.
+                # The kernel enforces the timeout, so a relay that stalls loses nothing.
                 stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, CONNECT_MS)
                 await loop.sock_connect(stream, (self._addresses[to], PEER_PORT))
                 stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 0)
@@ -185,7 +186,7 @@ class Relay:
     async def _read_large(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with closing(writer), suppress(OSError):
             data = await reader.read()
-            if data.endswith(b"\n"):  # else its sender died in the middle
+            if data.endswith(b"\n"):  # otherwise the sender died while sending
                 self._receive(data)
 
     def _receive(self, data: bytes) -> None:
@@ -200,7 +201,7 @@ class Relay:
     async def _serve_hub(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with closing(writer), suppress(OSError, asyncio.CancelledError):
             async for line in reader:
-                self._hub = writer  # not before: the nemesis `descriptors` connects, too, and says nothing
+                self._hub = writer  # only after a line: the nemesis `descriptors` opens idle connections
                 if self._mistake:
                     self._report(id="", mistake=self._mistake)
                 if line.strip():

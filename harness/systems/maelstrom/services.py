@@ -1,7 +1,7 @@
-"""The services that Maelstrom's programs may ask. No fault touches them.
+"""The services that Maelstrom provides to programs. No fault affects them.
 
-The weaker stores use their freedom, so that a program which relies on more fails here. As in Maelstrom's
-src/maelstrom/service.clj, a missing field of a request is null.
+The weaker stores return stale results on purpose, so that a program that relies on more than they promise
+fails. As in Maelstrom's src/maelstrom/service.clj, a missing field of a request is null.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ _Fields = dict[str, Any]
 
 
 class Code(IntEnum):
-    """The errors after which a request has definitely not happened. After any other code it may have."""
+    """The error codes that prove that a request had no effect. After any other code, the outcome is
+    unknown."""
 
     NODE_NOT_FOUND = 1
     NOT_SUPPORTED = 10
@@ -37,14 +38,14 @@ class Code(IntEnum):
 
 
 class Services:
-    """All of them, for all nodes."""
+    """The three key-value stores and the timestamp oracle, which all nodes share."""
 
     def __init__(self) -> None:
         self._stores = {"lin-kv": _Linearizable(), "seq-kv": _Sequential(), "lww-kv": _LastWriteWins()}
         self._times = itertools.count(0)
 
     def answer(self, service: str, node: str, body: _Fields) -> _Fields:
-        """The body of the service's reply to the node."""
+        """Serve a node's request, and return the body of the reply."""
         return {**self._serve(service, node, body), "in_reply_to": body.get("msg_id")}
 
     def _serve(self, service: str, node: str, body: _Fields) -> _Fields:
@@ -82,7 +83,7 @@ def _error(code: Code, text: str) -> _Fields:
 
 
 class _Linearizable:
-    """Keeps every past state. State n is the result of the first n writes."""
+    """A linearizable store that keeps every past state. State n is the result of the first n writes."""
 
     def __init__(self) -> None:
         self._random = Random(0)
@@ -107,10 +108,10 @@ class _Linearizable:
 
 
 class _Sequential(_Linearizable):
-    """A request meets any state that is no older than the last state that its node met.
+    """A sequentially consistent store: a request sees any state that is no older than its node's last one.
 
     Only a request that would change that state moves on to the newest one. A failed cas and a write of the
-    same value are therefore no barriers.
+    same value are therefore not barriers.
     """
 
     def __init__(self) -> None:
@@ -129,7 +130,7 @@ class _Sequential(_Linearizable):
 
 
 class _LastWriteWins(_Linearizable):
-    """Half of all requests, also compare-and-sets, meet a replica that catches up only now and then."""
+    """A store that serves half of all requests, even compare-and-sets, from a replica that lags."""
 
     _replica = 0
 

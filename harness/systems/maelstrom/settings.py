@@ -1,4 +1,4 @@
-"""The options of Maelstrom's command line that are settings here: `--setting=NAME=VALUE`."""
+"""Maelstrom's command-line options, as the adapter's settings: `--setting=NAME=VALUE`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Settings(msgspec.Struct, frozen=True):
 
     @classmethod
     def of(cls, given: Mapping[str, str] | None) -> Settings:
-        """Raises ValueError."""
+        """Parse the settings. Raises ValueError for a wrong value."""
         given = given or {}
         for field in msgspec.structs.fields(cls):
             try:
@@ -36,13 +36,13 @@ class Settings(msgspec.Struct, frozen=True):
         return msgspec.convert(given, cls, strict=False)
 
     def names(self, nodes: Sequence[str]) -> dict[str, str]:
-        """Each node's name in messages, in the order of `node_ids`."""
+        """Return each node's name in messages, in the order of `node_ids`."""
         if self.first == "n1":
             return {node: node for node in nodes}
         return {nodes[-1]: "n0"} | {node: node for node in nodes[:-1]}
 
     def neighbours(self, names: Sequence[str]) -> dict[str, list[str]]:
-        """The body of a `topology` message."""
+        """Return each node's neighbours, for the `topology` message."""
         found: dict[str, list[str]] = {name: [] for name in names}
         for low, high in combinations(range(len(names)), 2):
             if self._linked(low, high, len(names)):
