@@ -6,9 +6,8 @@ import argparse
 import os
 import signal
 import sys
-import time
 import zlib
-from contextlib import ExitStack, closing
+from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -22,11 +21,8 @@ from splitbrain.harness.terminal import printable
 if TYPE_CHECKING:
     from splitbrain.harness.hunt.space import Space
     from splitbrain.harness.night.process import Machines
-    from splitbrain.harness.store.night import Keeper, NightRecord
+    from splitbrain.harness.store.night import Keeper
 
-BUDGET = "10min"
-_INDEX_SECONDS = 30.0
-"""How old the index page may get while no trial has a new symptom."""
 _OF_THE_HUNT = ("--seed=", "--store=", "--budget=")
 """The options that do not describe a trial."""
 
@@ -50,10 +46,7 @@ def add(commands: Any) -> None:
 
 
 def _hunt(options: argparse.Namespace) -> int:
-    from splitbrain.harness.execution.warmup import Ahead
-    from splitbrain.harness.night.admission import SharedMachine
     from splitbrain.harness.night.plan import PlanError
-    from splitbrain.harness.night.process import ThisMachine
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.store import StoreError
     from splitbrain.harness.trust import Untrusted
@@ -67,10 +60,7 @@ def _hunt(options: argparse.Namespace) -> int:
     except (PlanError, StoreError, NoCluster, WrongOption, UnknownName, Untrusted, SetupError) as error:
         return _complain(str(error), USAGE_ERROR)
     signal.signal(signal.SIGTERM, night.terminated)
-    with closing(keeper), ExitStack() as stack:
-        if isinstance(machines, ThisMachine):
-            machines = stack.enter_context(closing(SharedMachine(space.workloads, options.jobs)))
-            stack.enter_context(closing(Ahead(space.workloads)))
+    with closing(keeper):
         return _run(keeper, space, root, machines)
 
 
@@ -79,35 +69,19 @@ def _fixed(options: argparse.Namespace) -> list[str]:
 
 
 def _begin(root: Path, options: argparse.Namespace) -> tuple[Keeper, Space]:
-    from splitbrain.harness import store
-    from splitbrain.harness.hunt import trials
+    from splitbrain.harness.hunt import session
     from splitbrain.harness.hunt.space import explore
     from splitbrain.harness.night import plan
     from splitbrain.harness.options import resolve
     from splitbrain.harness.store import night as record
 
-    budget = plan.duration(value(options, "budget") or BUDGET)
+    budget = plan.duration(value(options, "budget") or plan.HUNT_BUDGET)
     if (missing := resolve.choose_world(options)) is not None:
         _say(f"The hunt uses the simulator: {missing}")
     space = explore(_fixed(options), is_local=options.on is None)
     seed = value(options, "seed")
-    hunt = record.HuntRecord(
-        options=list(space.fixed),
-        seed=zlib.crc32(os.urandom(4)) if seed is None else seed,
-        trials_max=options.trials,
-        features=space.features,
-        events=dict(space.events),
-        left_out=dict(space.left_out),
-    )
-    trials.draw(space, hunt.seed)  # options that leave no trial are refused before anything is stored
-    planned = record.NightRecord(
-        started=store.now(),
-        plan=record.PlanRecord(path=None, text=""),
-        budget_seconds=budget,
-        versions=store.versions(),
-        entries=[],
-        hunt=hunt,
-    )
+    seed = zlib.crc32(os.urandom(4)) if seed is None else seed
+    planned = session.create_record(space, budget, seed, options.trials)
     return record.create(root, planned), space
 
 
@@ -158,59 +132,28 @@ def _how_to_resume(keeper: Keeper, root: Path) -> str:
 
 
 def _run(keeper: Keeper, space: Space, root: Path, machines: Machines) -> int:
-    from splitbrain.harness import index
-    from splitbrain.harness.hunt import trials
-    from splitbrain.harness.hunt.obstacles import Obstacle, Obstacles
-    from splitbrain.harness.index import hunt as result
+    from splitbrain.harness.hunt import session
+    from splitbrain.harness.hunt.obstacles import Obstacle
+    from splitbrain.harness.index.hunt import summarize
     from splitbrain.harness.night.plan import PlanError
-    from splitbrain.harness.night.scheduler import Conductor
     from splitbrain.harness.store import EXIT_CODES, StoreError
 
-    record = keeper.record
-    assert record.hunt is not None
-    drawn, progress = trials.draw_all(space, record), _Progress(record)
-    conductor = Conductor(keeper, root, machines, drawn=drawn, on_change=progress.show)
-    _say(f"Hunting for {result.clock(conductor.left())} with --seed={record.hunt.seed}: {keeper.folder}")
-    obstacles, indexed = Obstacles(record), time.monotonic()
     stopped: tuple[str, int] | None = None
     try:
-        with closing(conductor.finished()) as finished:
-            for entry in finished:
-                if conductor.left() > 0 and entry.reason != conductor.OUT_OF_TIME:
-                    obstacles.check(entry)
-                if len(entry.trial_runs) > 1 or time.monotonic() - indexed > _INDEX_SECONDS:
-                    index.refresh(root, sys.stdout)
-                    indexed = time.monotonic()
+        session.run(keeper, space, root, machines, _say)
     except KeyboardInterrupt:
         stopped = f"stopped by Ctrl-C: {_how_to_resume(keeper, root)}", night.INTERRUPTED
     except StoreError as error:
         stopped = f"{error}; {_how_to_resume(keeper, root)}", EXIT_CODES["setup failed"]
     except (Obstacle, PlanError) as error:
         stopped = str(error), EXIT_CODES["setup failed"]
-    summary = result.summarize(record)
+    summary = summarize(keeper.record)
     if stopped is None or summary.judged:
-        for line in ["", *result.lines(summary, root), "", f"Index: {root / 'index.html'}"]:
+        for line in [*session.describe_result(keeper.record, root), f"Index: {root / 'index.html'}"]:
             _say(line)
-    if stopped is None and not record.entries:
+    if stopped is None and not keeper.record.entries:
         _say("The budget is too short for one trial: raise --budget.")
     return EXIT_CODES[summary.outcome] if stopped is None else _complain(*stopped)
-
-
-class _Progress:
-    """Prints a line for each run as soon as it is judged."""
-
-    def __init__(self, record: NightRecord) -> None:
-        self._record = record
-        self._shown = {number: len(entry.outcomes) for number, entry in enumerate(record.entries)}
-
-    def show(self, number: int) -> None:
-        from splitbrain.harness.index import hunt as result
-
-        runs = self._record.entries[number].trial_runs
-        for position in range(self._shown.get(number, 0), len(runs)):
-            if runs[position].outcome != "setup failed":  # an obstacle, or the result, reports it
-                _say(result.progress_line(self._record, number, position))
-        self._shown[number] = len(runs)
 
 
 def _say(text: str) -> None:

@@ -13,6 +13,7 @@ import signal
 import sys
 import zlib
 from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
 from types import FrameType
 from typing import TYPE_CHECKING, Any
@@ -26,6 +27,7 @@ from splitbrain.harness.terminal import printable
 if TYPE_CHECKING:
     from splitbrain.harness.night.process import Machines
     from splitbrain.harness.night.scheduler import Conductor
+    from splitbrain.harness.store import Outcome
     from splitbrain.harness.store.night import EntryRecord, Keeper, NightRecord
 
 INTERRUPTED = 130
@@ -75,6 +77,7 @@ def machines_of(options: argparse.Namespace) -> Machines:
 
 
 def _night(options: argparse.Namespace) -> int:
+    from splitbrain.harness.hunt import nightly
     from splitbrain.harness.night.plan import PlanError
     from splitbrain.harness.night.scheduler import Conductor
     from splitbrain.harness.registry import UnknownName
@@ -86,17 +89,20 @@ def _night(options: argparse.Namespace) -> int:
     root = Path(value(options, "store"))
     try:
         if options.list:
-            for entry in planned(options, options.plan).entries:
+            night, hunts = _plan_with_hunts(options, options.plan)
+            for hunt in hunts:
+                _say(f"hunt {nightly.describe(hunt)} --budget={hunt.budget_seconds:g}s")
+            for entry in night.entries:
                 _say(" ".join(filter(None, [_name(entry), _why(entry)])))
             return 0
         machines = machines_of(options)
         if options.resume:
             keeper = _resumed(root, options)
         else:
-            keeper = record.create(root, planned(options, options.plan))
+            keeper = record.create(root, *_plan_with_hunts(options, options.plan))
         try:
             if options.resume and not options.trust:
-                check_trust(keeper, keeper.record.entries)
+                _check_night_trust(keeper)
             conductor = Conductor(keeper, root, machines)
         except BaseException:
             keeper.close()
@@ -105,7 +111,8 @@ def _night(options: argparse.Namespace) -> int:
         return _complain(f"splitbrain night: {error}", USAGE_ERROR)
     signal.signal(signal.SIGTERM, terminated)
     try:
-        return _do(conductor, keeper, root)
+        run_hunts = partial(nightly.run_all, keeper, root, machines, _say, is_local=options.on is None)
+        return _do(conductor, keeper, root, run_hunts)
     finally:
         keeper.close()
 
@@ -118,8 +125,19 @@ def terminated(number: int, frame: FrameType | None) -> None:
 
 
 def planned(options: Options, path: Path | None) -> NightRecord:
-    """The record of a night that has not begun. Raises PlanError."""
+    """Return the record of a night that has not begun, and has no hunts. Raises PlanError."""
+    from splitbrain.harness.night.plan import PlanError
+
+    night, hunts = _plan_with_hunts(options, path)
+    if hunts:
+        raise PlanError(f"{path}: pytest does not run [[hunts]]; use `splitbrain night {path}`")
+    return night
+
+
+def _plan_with_hunts(options: Options, path: Path | None) -> tuple[NightRecord, list[NightRecord]]:
+    """Return the records of a night that has not begun, and of its hunts. Raises PlanError."""
     from splitbrain.harness import store
+    from splitbrain.harness.hunt import nightly
     from splitbrain.harness.night import order, plan
     from splitbrain.harness.store import night as record
 
@@ -129,13 +147,14 @@ def planned(options: Options, path: Path | None) -> NightRecord:
     made = plan.read(path, plan.given(options), seed)
     budget = value(options, "budget")
     earlier = record.earlier(Path(value(options, "store")))
-    return record.NightRecord(
+    night = record.NightRecord(
         started=store.now(),
         plan=made.record,
         budget_seconds=made.budget_seconds if budget is None else plan.duration(budget),
         versions=store.versions(),
         entries=order.arrange(made.entries, earlier),
     )
+    return night, nightly.create_records(made, seed)
 
 
 def _resumed(root: Path, options: argparse.Namespace) -> Keeper:
@@ -199,17 +218,24 @@ def how_to_resume(command: str, root: Path, check: Callable[[], None]) -> str:
     return f"continue it with {shlex.join(['splitbrain', command, '--resume', *store, *flag])}"
 
 
+def _check_night_trust(keeper: Keeper) -> None:
+    from splitbrain.harness.hunt import nightly
+
+    check_trust(keeper, [*keeper.record.entries, *nightly.list_stand_ins(keeper)])
+
+
 def _how_to_resume(keeper: Keeper, root: Path) -> str:
-    return how_to_resume("night", root, lambda: check_trust(keeper, keeper.record.entries))
+    return how_to_resume("night", root, lambda: _check_night_trust(keeper))
 
 
-def _do(conductor: Conductor, keeper: Keeper, root: Path) -> int:
+def _do(conductor: Conductor, keeper: Keeper, root: Path, run_hunts: Callable[[], list[Outcome]]) -> int:
     from splitbrain.harness.run.checking import weightiest
     from splitbrain.harness.store import EXIT_CODES, StoreError
 
     entries = conductor.record.entries
     _say(f"{len(entries)} runs planned, {conductor.left() / 60:.0f} min: {keeper.folder}")
     try:
+        of_hunts = run_hunts()
         for entry in conductor.finished():
             _say(line(entry))
     except KeyboardInterrupt:
@@ -218,10 +244,11 @@ def _do(conductor: Conductor, keeper: Keeper, root: Path) -> int:
         return _complain(
             f"splitbrain night: {error}; {_how_to_resume(keeper, root)}", EXIT_CODES["setup failed"]
         )
-    if all(outcome == "setup failed" for entry in entries for outcome in entry.outcomes):
+    if not of_hunts and all(outcome == "setup failed" for entry in entries for outcome in entry.outcomes):
         _say("Nothing was tested: every run was skipped, interrupted or could not be set up.")
-    outcomes = [outcome for entry in entries for outcome in entry.failures]
-    if not any(entry.outcomes for entry in entries) or any(entry.state == "interrupted" for entry in entries):
+    outcomes = [*of_hunts, *(outcome for entry in entries for outcome in entry.failures)]
+    has_verdict = of_hunts or any(entry.outcomes for entry in entries)
+    if not has_verdict or any(entry.state == "interrupted" for entry in entries):
         outcomes.append("unknown")
     return EXIT_CODES[weightiest(["valid", *outcomes])]
 

@@ -4,6 +4,8 @@ space       what the trials can draw from, given the system, the world and the u
 trials      from a seed to a trial
 faults      the faults of a trial
 experience  what earlier trials mean for a draw
+session     runs the trials and shows their progress
+nightly     the hunts of a night's plan
 obstacles   when a hunt stops because its trials do not start
 
 `harness.night` runs the trials, and `harness.index.hunt` sums them up.

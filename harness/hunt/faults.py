@@ -19,6 +19,8 @@ _BRIEF = (0.02, 0.05, 0.1)
 """A fault that is over before the other nodes react."""
 _LONG = (0.3, 0.4, 0.7, 1.2)
 """A fault that causes a failover, and leaves its node far behind."""
+_LONGEST = 3.0
+"""A fault that outlasts slower timers too, such as those of sessions and idle connections."""
 _QUIET = (0.1, 0.15, 0.25, 0.25, 0.4, 0.6)
 """From the end of a fault to the next one of its kind."""
 
@@ -93,7 +95,8 @@ class _Draw:
     def draw_mixture(self) -> Faults:
         """Draw a few kinds that overlap by chance."""
         kinds = self._draw_kinds(self._kinds, self._random.choice(_KIND_COUNTS))
-        return self.add_times([*map(self._add_target, kinds), *self._draw_maintenance()])
+        names = [*map(self._add_target, kinds), *self._draw_maintenance()]
+        return self.add_times(names, (*_BRIEF, *_BRIEF, *_LONG, _LONGEST))
 
     def draw_sequence(self) -> Faults | None:
         """Draw faults that follow each other closely (`nemesis.sequences`)."""

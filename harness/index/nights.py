@@ -2,7 +2,7 @@
 
 Rules
 -----
-1. What `splitbrain night` has planned is one night; its record names the runs.
+1. What `splitbrain night` has planned is one night; its records name the runs.
 2. All other runs make nights as they come: a run belongs to the last one, unless that was planned, or noon
    has come since it began. From noon to noon, so that no night has two dates.
 3. A night is called by its beginning, and has a folder by that name: store/nights/<timestamp>/.
@@ -210,12 +210,12 @@ def _nights(root: Path, known: Iterable[Digest]) -> Callable[[str], str]:
     def runs_of(name: str) -> frozenset[str]:
         if name not in read:
             try:
-                entries = record.read(root / FOLDER / name).entries
+                planned = [record.read(root / FOLDER / name), *record.read_hunts(root / FOLDER / name)]
             except NewerFormat:
                 raise
             except (StoreError, FileNotFoundError):
-                entries = []
-            read[name] = frozenset(run.folder for entry in entries for run in entry.runs if run.folder)
+                planned = []
+            read[name] = frozenset[str]().union(*(one.list_runs() for one in planned))
         return read[name]
 
     def night_of(run: str) -> str:

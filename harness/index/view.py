@@ -41,6 +41,8 @@ class View:
     """The newest first."""
     hunt: hunt.Summary | None = None
     """The result, if the night is a hunt."""
+    planned_hunts: Sequence[NightRecord] = ()
+    """The hunts of the night's plan."""
 
     @property
     def runs(self) -> Sequence[Digest]:
@@ -60,7 +62,10 @@ def view(seen: Store, name: str | None = None) -> View:
     is_hunt = planned is not None and planned.hunt is not None
     # Each trial has options of its own, so grids and figures have nothing to compare it with.
     late = [] if is_hunt else shown[-max(figures.SHOWN, grid.LOOKED_BACK) :]
-    comparable = [night for night in late if not record.is_hunt(seen.root / record.FOLDER / night.name)]
+    directory = seen.root / record.FOLDER
+    comparable = [
+        _without_trials(one, directory / one.name) for one in late if not record.is_hunt(directory / one.name)
+    ]
     return View(
         store=seen,
         nights=shown,
@@ -71,7 +76,13 @@ def view(seen: Store, name: str | None = None) -> View:
         lines=figures.lines(comparable[-figures.SHOWN :]) if comparable else {},
         unjudged=[one for one in seen.unjudged if begins <= one.stamp < ends][::-1],
         hunt=hunt.summarize(planned) if planned is not None and is_hunt else None,
+        planned_hunts=record.read_hunts(directory / begins) if shown else (),
     )
+
+
+def _without_trials(night: Night, directory: Path) -> Night:
+    trials = frozenset[str]().union(*(hunt.list_runs() for hunt in record.read_hunts(directory)))
+    return Night(night.name, [run for run in night.runs if run.run not in trials]) if trials else night
 
 
 class Step(NamedTuple):

@@ -10,6 +10,7 @@ from splitbrain.harness.index.bugs import Bug, Status
 from splitbrain.harness.index.digests import FIGURES, Digest
 from splitbrain.harness.index.figures import Key, Line
 from splitbrain.harness.index.grid import Cell
+from splitbrain.harness.index.hunt import summarize
 from splitbrain.harness.index.nights import Night, Unjudged
 from splitbrain.harness.index.view import View, typed
 from splitbrain.harness.report.words import Tone
@@ -66,7 +67,7 @@ def headline(view: View) -> tuple[str, Tone, str]:
         word, tone = "Nothing failed, but some results are unknown", "doubt"
     elif view.goes_on or any(one.state == "goes on" for one in view.unjudged):
         word, tone = "No failure so far", "good"
-    elif view.unjudged or _unfinished(view.planned):
+    elif view.unjudged or _unfinished(view.planned) or not all(one.finished for one in view.planned_hunts):
         word, tone = "Nothing failed, but some runs did not finish", "doubt"
     elif view.planned is not None and any(entry.state == "skipped" for entry in view.planned.entries):
         word, tone = "All runs kept their promises", "good"
@@ -87,7 +88,7 @@ def plan_texts(view: View) -> Iterator[str]:
     if view.planned is not None and view.hunt is not None:
         how = "goes on" if view.goes_on else "is over" if view.planned.finished else "was stopped"
         yield f"The hunt {how}. {view.hunt.headline}"
-    elif view.planned is not None:
+    elif view.planned is not None and (view.planned.entries or not view.planned_hunts):
         states = Counter(entry.state for entry in view.planned.entries)
         parts = [f"{states[state]} {said}" for state, said in _STATES.items() if states[state]]
         how = "The plan goes on" if view.goes_on else "The plan is done"
@@ -98,6 +99,11 @@ def plan_texts(view: View) -> Iterator[str]:
         yield from (
             f"{number} skipped: {reason}." for reason, number in reasons.most_common(_REASONS) if reason
         )
+    for record in view.planned_hunts:
+        assert record.hunt is not None
+        skipped = next((f" {one.reason}" for one in record.entries[:1] if one.state == "skipped"), "")
+        how = "is over" if record.finished else "is not over"
+        yield f"The hunt of {' '.join(record.hunt.shown)} {how}.{skipped or ' ' + summarize(record).headline}"
     under_way = sum(one.state == "goes on" for one in view.unjudged)
     if under_way:
         yield f"{counted(under_way, 'run')} {'goes' if under_way == 1 else 'go'} on."

@@ -15,6 +15,10 @@
     nemesis = "swarm"
     seeds = 500                      # each run of these is as many seeds
 
+    [[hunts]]                        # a hunt for every combination; hunts come before the runs
+    system = ["etcd", "nats"]
+    budget = "30min"                 # of each
+
 Rules
 -----
 1. Keys are the options of a run, with the names and values that they have on the command line. A list is one
@@ -71,6 +75,8 @@ seeds = 100
 """
 """What runs where nobody has a plan."""
 
+HUNT_BUDGET = "10min"
+
 _KEYS = ("system", "world", "workload", "nemesis")
 """What a run is known by from night to night, besides its options."""
 _UNITS = {"": 1.0, "s": 1.0, "min": 60.0, "m": 60.0, "h": 3600.0}
@@ -91,6 +97,17 @@ class PlanError(Exception):
 
 
 @dataclass(frozen=True)
+class PlannedHunt:
+    """One combination of a [[hunts]] table."""
+
+    number: int
+    """The table's place in the file, from 1."""
+    options: list[str]
+    budget_seconds: float
+    trials_max: int | None
+
+
+@dataclass(frozen=True)
 class Plan:
     """What is to be done in a night."""
 
@@ -98,6 +115,7 @@ class Plan:
     budget_seconds: float
     entries: list[EntryRecord]
     """In the order of the file."""
+    hunts: Sequence[PlannedHunt] = ()
 
 
 def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
@@ -118,15 +136,18 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
         raise PlanError(str(error)) from error
     try:
         budget = duration(content.pop("budget", "1h"))
-        runs = content.pop("runs", [])
+        runs, hunt_tables = content.pop("runs", []), content.pop("hunts", [])
         survey = content.pop("survey", False)
         if not isinstance(survey, bool):
             raise PlanError(f"survey: must be true or false, not {survey!r}")
         if content:
-            raise PlanError(f"no key {next(iter(content))!r}; there are budget, survey and [[runs]]")
+            raise PlanError(
+                f"no key {next(iter(content))!r}; there are budget, survey, [[runs]] and [[hunts]]"
+            )
+        hunts = _list_hunts(hunt_tables, given)
         if (
             not isinstance(runs, list)
-            or not (runs or survey)
+            or not (runs or survey or hunts)
             or not all(isinstance(one, dict) for one in runs)
         ):
             raise PlanError("the plan has no runs: add a [[runs]] table")
@@ -140,11 +161,13 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
                 raise PlanError(f"[[runs]] number {number}: {error}") from error
         if survey:
             entries.update((entry.key, entry) for entry in _survey(given, seed))
-        if not entries:
+        if not entries and not hunts:
             raise PlanError(f"the plan has no runs: no row of the survey has {' '.join(given)}")
     except (PlanError, limits.LimitExceeded) as error:
         raise PlanError(f"{name}: {error}") from error
-    return Plan(PlanRecord(path=None if path is None else str(path), text=text), budget, [*entries.values()])
+    return Plan(
+        PlanRecord(path=None if path is None else str(path), text=text), budget, [*entries.values()], hunts
+    )
 
 
 def _parse(text: str, name: str) -> dict[str, Any]:
@@ -189,13 +212,13 @@ def _check_values(item: object, name: str, depth: int) -> None:
         raise limits.LimitExceeded(name, limits.NUMBER)
 
 
-def _check_combinations(runs: list[dict[str, Any]]) -> None:
+def _check_combinations(tables: list[dict[str, Any]], kind: str = "runs") -> None:
     """Raise LimitExceeded if the tables have too many combinations, without expanding them."""
     total = 0
-    for number, table in enumerate(runs, 1):
+    for number, table in enumerate(tables, 1):
         lists = (item for key, item in table.items() if isinstance(item, list) and key != "setting")
         total += math.prod(map(len, lists))
-        limits.PLAN_COMBINATIONS.check(total, f"[[runs]] number {number}")
+        limits.PLAN_COMBINATIONS.check(total, f"[[{kind}]] number {number}")
 
 
 def duration(text: object) -> float:
@@ -240,6 +263,28 @@ def _entries(table: dict[str, Any], given: Sequence[str], seed: int) -> Iterator
             raise PlanError(f'seeds: only the simulator sweeps seeds; add world = "{SIMULATED_WORLD}"')
         for workload in workloads.named(value(options, "workload") or "all"):
             yield entry_of(options, workload, seed, seeds if simulated else 1)
+
+
+def _list_hunts(tables: Any, given: Sequence[str]) -> list[PlannedHunt]:
+    """Return the hunts that the [[hunts]] tables mean. Raises PlanError, LimitExceeded."""
+    if not isinstance(tables, list) or not all(isinstance(table, dict) for table in tables):
+        raise PlanError("hunts: must be [[hunts]] tables")
+    _check_combinations(tables, "hunts")
+    hunts = []
+    for number, table in enumerate(tables, 1):
+        try:
+            budget, trials = duration(table.pop("budget", HUNT_BUDGET)), table.pop("trials", None)
+            if trials is not None and (type(trials) is not int or trials < 1):
+                raise PlanError(f"trials: must be a whole number of at least 1, not {trials!r}")
+            for key in table.keys() - names("plan"):
+                raise PlanError(f"no key {key!r}; there are budget, trials, {', '.join(names('plan'))}")
+            for words in itertools.product(*(_words(key, item) for key, item in table.items())):
+                options = parsed([*itertools.chain(*words), *given], "hunt")
+                resolve.choose_world(options)
+                hunts.append(PlannedHunt(number, changed(options, "hunt"), budget, trials))
+        except (PlanError, WrongOption, UnknownName) as error:
+            raise PlanError(f"[[hunts]] number {number}: {error}") from error
+    return hunts
 
 
 def _names_simulator(table: dict[str, Any]) -> bool:

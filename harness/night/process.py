@@ -68,10 +68,11 @@ class ThisMachine:
 
     def __init__(self, jobs: int | None = None) -> None:
         """`jobs`: how many entries go on at once; None: as many as there are cores and memory for."""
-        self._jobs = jobs or max(1, min(capacity.cores(), int(capacity.memory() // _MEMORY_BYTES)))
+        self.jobs = jobs
+        self._room = jobs or max(1, min(capacity.cores(), int(capacity.memory() // _MEMORY_BYTES)))
 
     def room(self) -> int:
-        return self._jobs
+        return self._room
 
     def begin(self, job: Job, output: Path) -> Process:
         return Process(job, output)

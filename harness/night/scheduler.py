@@ -94,6 +94,8 @@ class Conductor:
         Raises StoreError if there is no room for more, and KeyboardInterrupt; then everything has ended, and
         the night can be gone on with.
         """
+        # The night's hunts may have spent some of the budget since this object was made.
+        self._spent_before, self._began = self.record.spent_seconds, time.monotonic()
         for entry in self.record.entries:
             if entry.state in ("running", "interrupted"):  # when the night was
                 entry.state, entry.reason, entry.tried = "planned", "", 0

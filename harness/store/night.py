@@ -4,6 +4,7 @@
         night.json       what was planned, and what has become of it (`NightRecord`)
         output/<n>.txt   what the process of entry n printed, if it died
         lock             held by the process whose night it is
+        hunts/<n>/       the plan's hunts, each with these same files
     store/nights/latest -> <timestamp>
 
 The runs of a night are ordinary runs of the store (`harness.store`); the record names their folders. Beside
@@ -21,6 +22,7 @@ Rules
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from itertools import filterfalse, islice
 from pathlib import Path
@@ -47,6 +49,7 @@ NOT_VALID_BEFORE = "not valid when it was last done"
 
 State = Literal["planned", "running", "done", "skipped", "interrupted"]
 
+_HUNTS = "hunts"
 _REMEMBERED = 30
 """So many nights decide what comes first in the next."""
 _LOCK_SECONDS = 1.0
@@ -176,6 +179,11 @@ class HuntRecord(msgspec.Struct, kw_only=True):
     left_out: dict[str, str] = {}
     """The faults and settings that no trial can have, each with the reason."""
 
+    @property
+    def shown(self) -> list[str]:
+        """The options without their secrets, for pages and terminals."""
+        return list(map(redaction.argument, self.options))
+
 
 class NightRecord(msgspec.Struct, kw_only=True):
     """night.json."""
@@ -195,6 +203,10 @@ class NightRecord(msgspec.Struct, kw_only=True):
     """In the order in which they were to run."""
     hunt: HuntRecord | None = None
     """Set if the entries are drawn and not planned."""
+
+    def list_runs(self) -> frozenset[str]:
+        """Return the directories of all runs, relative to the store."""
+        return frozenset(run.folder for entry in self.entries for run in entry.runs if run.folder)
 
     def list_symptoms(self, before: str | None = None) -> set[str]:
         """Return the symptoms of a hunt's failed trials. `before`: of those judged before this run only."""
@@ -225,6 +237,21 @@ def nights(root: Path) -> list[Path]:
     """The folders of all nights in a store, the newest first."""
     folders = [path.parent for path in (root / FOLDER).glob("*/night.json") if not path.parent.is_symlink()]
     return sorted(folders, key=lambda folder: folder.name, reverse=True)
+
+
+def list_hunts(folder: Path) -> list[Path]:
+    """Return the directories of the hunts of a night's plan, in the plan's order."""
+    found = [path.parent for path in folder.glob(f"{_HUNTS}/*/night.json")]
+    return sorted(one for one in found if not one.is_symlink() and not one.parent.is_symlink())
+
+
+def read_hunts(folder: Path) -> list[NightRecord]:
+    """Return the records of a night's hunts, except for damaged ones."""
+    records = []
+    for directory in list_hunts(folder):
+        with suppress(StoreError, FileNotFoundError):
+            records.append(read(directory))
+    return [record for record in records if record.hunt is not None]
 
 
 def earlier(root: Path) -> list[NightRecord]:
@@ -299,6 +326,14 @@ class Keeper:
         self._file.close()
 
 
-def create(root: Path, record: NightRecord) -> Keeper:
-    """A new night in the store. Raises StoreError."""
-    return Keeper(store.new_folder(root / FOLDER), record)
+def create(root: Path, record: NightRecord, hunts: Sequence[NightRecord] = ()) -> Keeper:
+    """Add a night and the hunts of its plan to the store. Raises StoreError."""
+    folder = store.new_folder(root / FOLDER)
+    for number, hunt in enumerate(hunts, 1):
+        directory = folder / _HUNTS / f"{number:05}"
+        try:
+            directory.mkdir(parents=True)
+        except OSError as error:
+            raise store.unwritable(directory, error) from error
+        store.write(directory / "night.json", hunt)
+    return Keeper(folder, record)

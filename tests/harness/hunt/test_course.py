@@ -179,6 +179,54 @@ def test_only_several_failed_starts_in_a_row_stop_the_hunt(script, tmp_path, cap
     assert "4 trials in a row did not start" in capsys.readouterr().err
 
 
+PLAN = """
+[[hunts]]
+system = "memory"
+workload = ["set", "register"]
+trials = 2
+budget = "5min"
+"""
+
+
+def test_a_night_runs_the_hunts_of_its_plan_and_resumes_them(script, tmp_path, capsys):
+    (tmp_path / "night.toml").write_text(PLAN)
+    assert main(["night", "night.toml", "--list"]) == 0
+    assert "--workload=register --budget=300s" in capsys.readouterr().out
+    script += [LOST, VALID, VALID, VALID, VALID, VALID, "Ctrl-C"]
+    assert main(["night", "night.toml"]) == 130
+    assert "FAILED: Lost" in capsys.readouterr().out
+    assert main(["night", "--resume"]) == 1
+    [directory] = record.nights(Path("store"))
+    outcomes = [summarize(hunt).outcomes for hunt in record.read_hunts(directory)]
+    assert outcomes == [{"invalid": 1, "valid": 1}, {"valid": 2}]
+    assert "--workload=set is over. 2 trials in" in Path("store/summary.md").read_text()
+
+
+def test_a_night_does_not_resume_a_hunt_of_a_stored_command_without_trust(script, tmp_path, capsys):
+    (tmp_path / "night.toml").write_text(PLAN + 'agent = "my-store"')
+    script += ["Ctrl-C"]
+    assert main(["night", "night.toml"]) == 130
+    assert capsys.readouterr().err.endswith("--resume --trust\n")
+    assert main(["night", "--resume"]) == 64
+
+
+def test_a_night_skips_the_hunt_of_a_system_that_is_not_installed(tmp_path, monkeypatch, capsys):
+    (tmp_path / "night.toml").write_text(PLAN)
+    reasons = [None, "not installed"]
+    monkeypatch.setattr("splitbrain.harness.hunt.space.lacking", lambda test, world: reasons.pop())
+    assert main(["night", "night.toml"]) == 0
+    assert "--workload=set cannot go on: not installed" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("wrong", ['nemesis = "kil"', "seeds = 3", 'setting = "falt=x"', "nodes = 0"])
+def test_a_mistake_in_a_planned_hunt_is_one_line_before_anything_runs(wrong, tmp_path, capsys):
+    (tmp_path / "night.toml").write_text(PLAN + wrong)
+    assert main(["night", "night.toml"]) == 64
+    [line] = capsys.readouterr().err.splitlines()
+    assert "night.toml: [[hunts]] number 1: " in line
+    assert not Path("store").exists()
+
+
 def test_the_stored_sample_opens_whole_and_is_extended(tmp_path):
     directory = Path("store/nights/20260101T000000")
     directory.mkdir(parents=True)

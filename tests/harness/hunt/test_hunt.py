@@ -8,6 +8,8 @@ import pytest
 
 from splitbrain.harness.cli import main
 from splitbrain.harness.index.hunt import summarize
+from splitbrain.harness.index.nights import look
+from splitbrain.harness.index.view import view
 from splitbrain.harness.options import parsed, resolve
 from splitbrain.harness.store import read_test
 from tests.support.night_command import last
@@ -48,6 +50,15 @@ def test_the_correct_agent_passes_the_same_trial_and_leaves_only_records(tmp_pat
     page = Path("store/index.html").read_text()
     assert "The only run was valid" in page
     assert "What the hunt tried" in page
+
+
+def test_the_page_of_a_night_has_the_trials_of_its_hunts(tmp_path):
+    table = 'system = "memory"\nworkload = "set"\nnemesis = "none"\ntime-limit = 0.3\n'
+    (tmp_path / "night.toml").write_text(f"[[hunts]]\n{table}trials = 1\n[[runs]]\n{table}")
+    assert main(["night", "night.toml"]) == 0
+    shown = view(look(Path("store")))
+    assert (len(shown.nights), len(shown.runs)) == (1, 2)
+    assert [len(grid.rows) for grid in shown.grids] == [1]
 
 
 def test_a_system_that_does_not_start_ends_the_hunt_with_its_own_message(tmp_path, capsys):

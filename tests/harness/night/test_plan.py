@@ -91,7 +91,7 @@ def test_a_plan_may_have_the_nemeses_that_need_an_adapter(tmp_path: Path) -> Non
     [
         ("budget = ", "night.toml: Invalid value"),
         ('budget = "soon"\n[[runs]]', "night.toml: budget: must be a time like"),
-        ("seed = 3", "night.toml: no key 'seed'; there are budget, survey and"),
+        ("seed = 3", "night.toml: no key 'seed'; there are budget, survey, "),
         ("budget = 60", r"night.toml: the plan has no runs: add a \[\[runs\]\]"),
         (
             "[[runs]]\n[[runs]]\nnodess = 3",

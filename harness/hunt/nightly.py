@@ -1,0 +1,94 @@
+"""The hunts of a night's plan. They run one after the other, before the night's runs.
+
+Each has a record of its own inside the night's directory, and its time counts against the night's budget.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from pathlib import Path
+
+from splitbrain.harness import store
+from splitbrain.harness.hunt import session
+from splitbrain.harness.hunt.obstacles import Obstacle
+from splitbrain.harness.hunt.space import explore, stand_ins
+from splitbrain.harness.index.hunt import summarize
+from splitbrain.harness.night.plan import Plan, PlanError
+from splitbrain.harness.night.process import Machines
+from splitbrain.harness.options import WrongOption, parsed, value
+from splitbrain.harness.registry import UnknownName
+from splitbrain.harness.store import Outcome, night
+from splitbrain.harness.store.night import EntryRecord, Keeper, NightRecord
+from splitbrain.harness.worlds import SetupError
+
+
+def create_records(plan: Plan, seed: int) -> list[NightRecord]:
+    """Return a record for each hunt of the plan. Raises PlanError if one has a mistake."""
+    records = []
+    for hunt in plan.hunts:
+        try:
+            space = explore(hunt.options, is_local=False)
+            records.append(session.create_record(space, hunt.budget_seconds, seed, hunt.trials_max))
+        except (PlanError, WrongOption, UnknownName, SetupError) as error:
+            raise PlanError(f"{plan.record.path}: [[hunts]] number {hunt.number}: {error}") from error
+    return records
+
+
+def list_stand_ins(keeper: Keeper) -> Iterator[EntryRecord]:
+    """Yield entries that name everything that a resumed night's hunts can import or run."""
+    for record in map(night.read, night.list_hunts(keeper.folder)):
+        if record.finished is None and record.hunt is not None:
+            yield from stand_ins(record.hunt.options)
+            yield from (entry for entry in record.entries if entry.state not in ("done", "skipped"))
+
+
+def run_all(
+    keeper: Keeper, root: Path, machines: Machines, say: Callable[[str], None], *, is_local: bool
+) -> list[Outcome]:
+    """Run the night's unfinished hunts, and return the outcome of each hunt that ran a trial.
+
+    Raises StoreError and KeyboardInterrupt.
+    """
+    outcomes = []
+    for directory in night.list_hunts(keeper.folder):
+        with closing(Keeper(directory)) as hunt:
+            record, spent_before = hunt.record, hunt.record.spent_seconds
+            if record.finished is None:
+                left = keeper.record.budget_seconds - keeper.record.spent_seconds
+                record.budget_seconds = min(record.budget_seconds, spent_before + max(left, 0.0))
+                try:
+                    _run(hunt, root, machines, say, is_local=is_local)
+                finally:
+                    keeper.record.spent_seconds += record.spent_seconds - spent_before
+                    keeper.save()
+            if any(entry.state != "skipped" for entry in record.entries):
+                outcomes.append(summarize(record).outcome)
+    return outcomes
+
+
+def _run(
+    keeper: Keeper, root: Path, machines: Machines, say: Callable[[str], None], *, is_local: bool
+) -> None:
+    record, hunt = keeper.record, keeper.record.hunt
+    if hunt is None:
+        raise store.StoreError(f"{keeper.folder}: this is not the record of a hunt")
+    try:
+        session.run(keeper, explore(hunt.options, is_local=is_local), root, machines, say)
+    except (Obstacle, PlanError, WrongOption, UnknownName, SetupError) as error:
+        say(f"The hunt of {describe(record)} cannot go on: {error}")
+        if not record.entries:  # as for a run, a system that is not installed does not fail the night
+            given = parsed(hunt.options, "hunt")
+            names = {name: value(given, name) or "all" for name in ("system", "world", "workload", "nemesis")}
+            record.entries.append(EntryRecord(**names, seed=hunt.seed, state="skipped", reason=str(error)))
+        record.finished = store.now()
+        keeper.save()
+    else:
+        for line in session.describe_result(record, root):
+            say(line)
+
+
+def describe(record: NightRecord) -> str:
+    """Return the options of a hunt, without secrets."""
+    assert record.hunt is not None
+    return " ".join(record.hunt.shown)

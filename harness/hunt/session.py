@@ -1,0 +1,81 @@
+"""Runs one hunt, for `splitbrain hunt` or for a night whose plan has hunts."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+from splitbrain.harness import index, store
+from splitbrain.harness.execution.warmup import Ahead
+from splitbrain.harness.hunt import trials
+from splitbrain.harness.hunt.obstacles import Obstacles
+from splitbrain.harness.hunt.space import Space
+from splitbrain.harness.index import hunt as result
+from splitbrain.harness.night.admission import SharedMachine
+from splitbrain.harness.night.process import Machines, ThisMachine
+from splitbrain.harness.night.scheduler import Conductor
+from splitbrain.harness.store.night import HuntRecord, Keeper, NightRecord, PlanRecord
+
+_INDEX_SECONDS = 30.0
+"""How old the index page may get while no trial has a new symptom."""
+
+
+def create_record(space: Space, budget_seconds: float, seed: int, trials_max: int | None) -> NightRecord:
+    """Return the record of a hunt that has not begun. Raises PlanError if no trial can be drawn."""
+    trials.draw(space, seed)
+    return NightRecord(
+        started=store.now(),
+        plan=PlanRecord(path=None, text=""),
+        budget_seconds=budget_seconds,
+        versions=store.versions(),
+        entries=[],
+        hunt=HuntRecord(options=list(space.fixed), seed=seed, trials_max=trials_max),
+    )
+
+
+def run(keeper: Keeper, space: Space, root: Path, machines: Machines, say: Callable[[str], None]) -> None:
+    """Run trials until the budget is spent, and pass each line of progress to `say`.
+
+    Raises Obstacle, PlanError, StoreError and KeyboardInterrupt. All trials have ended by then.
+    """
+    record, hunt = keeper.record, keeper.record.hunt
+    assert hunt is not None
+    hunt.features, hunt.events, hunt.left_out = space.features, dict(space.events), dict(space.left_out)
+    with ExitStack() as stack:
+        if isinstance(machines, ThisMachine):
+            machines = stack.enter_context(closing(SharedMachine(space.workloads, machines.jobs)))
+            stack.enter_context(closing(Ahead(space.workloads)))
+        drawn, progress = trials.draw_all(space, record), _Progress(record, say)
+        conductor = Conductor(keeper, root, machines, drawn=drawn, on_change=progress.show)
+        say(f"Hunting for {result.clock(conductor.left())} with --seed={hunt.seed}: {keeper.folder}")
+        obstacles, indexed = Obstacles(record), time.monotonic()
+        for entry in stack.enter_context(closing(conductor.finished())):
+            if conductor.left() > 0 and entry.reason != conductor.OUT_OF_TIME:
+                obstacles.check(entry)
+            if len(entry.trial_runs) > 1 or time.monotonic() - indexed > _INDEX_SECONDS:
+                index.refresh(root, sys.stdout)
+                indexed = time.monotonic()
+
+
+def describe_result(record: NightRecord, root: Path) -> Sequence[str]:
+    """Return the lines of a hunt's result, between empty ones."""
+    return ["", *result.lines(result.summarize(record), root), ""]
+
+
+class _Progress:
+    """Prints a line for each run as soon as it has a verdict."""
+
+    def __init__(self, record: NightRecord, say: Callable[[str], None]) -> None:
+        self._record = record
+        self._say = say
+        self._shown = {number: len(entry.outcomes) for number, entry in enumerate(record.entries)}
+
+    def show(self, number: int) -> None:
+        runs = self._record.entries[number].trial_runs
+        for position in range(self._shown.get(number, 0), len(runs)):
+            if runs[position].outcome != "setup failed":  # an obstacle, or the result, reports it
+                self._say(result.progress_line(self._record, number, position))
+        self._shown[number] = len(runs)

@@ -1,0 +1,94 @@
+"""How many trials run at once, and the forked processes that run them."""
+
+import os
+import signal
+import sys
+from contextlib import closing
+from types import SimpleNamespace
+
+import psutil
+import pytest
+
+from splitbrain.harness.night import admission, plan
+from splitbrain.harness.night.work import Job
+from splitbrain.harness.options import parsed
+from splitbrain.harness.workers import capacity, load
+
+only_linux = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has these counters and forks")
+
+
+@pytest.fixture
+def machine(monkeypatch):
+    """Two cores. Each trial uses `cost` of them, and never ends."""
+    state = SimpleNamespace(seconds=0.0, busy=0.0, trials=0, cost=0.1, memory=1 << 40)
+
+    def start(self, job, output):
+        state.trials += 1
+        return SimpleNamespace(has_ended=False)
+
+    def fill(jobs=None):
+        shared = admission.SharedMachine([], jobs)
+        for _ in range(400):
+            while state.trials < shared.room():
+                shared.begin(SimpleNamespace(trial=None), None)
+            state.seconds += 0.25
+            state.busy += 25 * min(1.0, state.trials * state.cost)
+        return state.trials
+
+    monkeypatch.setattr(
+        load, "take_sample", lambda: load.Sample(state.seconds, state.busy, 100 * state.seconds)
+    )
+    monkeypatch.setattr(capacity, "cores", lambda: 2)
+    monkeypatch.setattr(capacity, "memory", lambda: state.memory)
+    monkeypatch.setattr(admission.SharedMachine, "_start", start)
+    state.fill = fill
+    return state
+
+
+@pytest.mark.parametrize(("cost", "least", "most"), [(0.1, 8, 9), (0.5, 2, 2), (0.001, 24, 24)])
+def test_trials_are_admitted_until_the_processors_are_busy(machine, cost, least, most):
+    machine.cost = cost
+    assert least <= machine.fill() <= most
+
+
+def test_no_trial_is_added_without_memory(machine):
+    machine.memory = 3 << 29
+    assert machine.fill() == 1
+
+
+def test_a_given_number_of_jobs_is_kept(machine):
+    assert machine.fill(jobs=3) == 3
+
+
+@only_linux
+def test_the_load_is_that_of_the_allowed_cores_or_of_the_quota(tmp_path, monkeypatch):
+    monkeypatch.setattr(load, "STAT", tmp_path / "stat")
+    monkeypatch.setattr(capacity, "CGROUP", tmp_path)
+    monkeypatch.setattr(os, "sched_getaffinity", lambda pid: {1})
+    (tmp_path / "stat").write_text("cpu0 100 0 0 0 0 0 0 0\ncpu1 20 0 5 70 5 0 0 0\nctxt 7\n")
+    now = load.take_sample()
+    assert now.load_since(load.Sample(now.seconds - 1)) == 0.25
+    assert now.load_since(now) is None
+    (tmp_path / "cpu.max").write_text("50000 100000\n")
+    (tmp_path / "cpu.stat").write_text("usage_usec 400000\nuser_usec 1\n")
+    now = load.take_sample()
+    assert now.load_since(load.Sample(now.seconds - 1)) == pytest.approx(0.8)
+
+
+@only_linux
+def test_the_death_of_a_worker_or_of_its_server_costs_no_other_trial(tmp_path):
+    entry = plan.entry_of(parsed(["--world=memory", "--system=memory"]), "set", 1)
+    job = Job(entry=entry, store=str(tmp_path), seconds=60)
+    with closing(admission.SharedMachine(["set"])) as machine:
+        for has_server in (True, False):
+            worker = machine.begin(job, tmp_path / "output")
+            assert worker.heard().runs
+            process = psutil.Process(worker._process.pid)
+            assert (process.ppid() != os.getpid()) == has_server
+            if has_server:
+                server = process.parent().parent()
+                server.kill()
+                os.waitid(os.P_PID, server.pid, os.WEXITED | os.WNOWAIT)
+            process.send_signal(signal.SIGKILL)
+            assert worker.heard() is None
+            assert worker.end().startswith("its process was killed by SIGKILL")

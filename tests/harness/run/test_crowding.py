@@ -1,0 +1,52 @@
+"""A trial on a saturated machine is not blamed for being late, but is for never recovering."""
+
+import sys
+from types import ModuleType
+
+import pytest
+
+from splitbrain.harness.night import plan
+from splitbrain.harness.night.work import Job, Trial, Work
+from splitbrain.harness.options import parsed
+from splitbrain.harness.run.crowding import CROWDED
+from splitbrain.harness.systems.memory import Memory
+from splitbrain.harness.workers.load import Sample
+
+LATE = "Did not recover"
+
+
+@pytest.mark.parametrize(
+    ("load", "settles_late", "is_overbooked", "outcome", "symptom"),
+    [
+        (100, True, False, "unknown", CROWDED),
+        (100, False, False, "no liveness", LATE),
+        (100, False, True, "unknown", CROWDED),
+        (50, False, True, "no liveness", LATE),
+    ],
+)
+def test_a_missed_recovery_bound(tmp_path, monkeypatch, load, settles_late, is_overbooked, outcome, symptom):
+    samples = []
+
+    def take_sample():
+        samples.append(Sample(len(samples), load * len(samples), 100 * len(samples)))
+        return samples[-1]
+
+    class Store(Memory):
+        def recovery_bound(self, options):
+            return 0.1
+
+        async def settled(self, cluster, options):
+            return settles_late and len(samples) > 2  # the third sample ends the first wait
+
+    module = ModuleType("late_store")
+    module.Store = Store
+    monkeypatch.setitem(sys.modules, "late_store", module)
+    monkeypatch.setattr("splitbrain.harness.workers.load.take_sample", take_sample)
+    words = ["--world=memory", "--system=late_store:Store", "--time-limit=0.2", "--nodes=1"]
+    entry = plan.entry_of(parsed([*words, f"--op-timeout={1.5 if settles_late else 0.1}"]), "set", 1)
+    trial = Trial(known_causes=[LATE], events={}, is_overbooked=is_overbooked)
+    Work(Job(entry=entry, store=str(tmp_path), seconds=60, trial=trial), lambda entry: None).do()
+    [run] = entry.runs
+    assert run.outcome == outcome
+    assert symptom in run.trial.symptoms
+    assert (LATE in run.trial.symptoms) == (symptom == LATE)
