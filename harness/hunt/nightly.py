@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 from splitbrain.harness import store
 from splitbrain.harness.hunt import session
@@ -79,7 +80,9 @@ def _run(
         say(f"The hunt of {describe(record)} cannot go on: {error}")
         if not record.entries:  # as for a run, a system that is not installed does not fail the night
             given = parsed(hunt.options, "hunt")
-            names = {name: value(given, name) or "all" for name in ("system", "world", "workload", "nemesis")}
+            names: dict[str, Any] = {
+                name: value(given, name) or "all" for name in ("system", "world", "workload", "nemesis")
+            }
             record.entries.append(EntryRecord(**names, seed=hunt.seed, state="skipped", reason=str(error)))
         record.finished = store.now()
         keeper.save()

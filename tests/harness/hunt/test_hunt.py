@@ -14,7 +14,16 @@ from splitbrain.harness.options import parsed, resolve
 from splitbrain.harness.store import read_test
 from tests.support.night_command import last
 
-SMALL = ["--world=sim", "--workload=register", "--nodes=3", "--time-limit=4", "--budget=1h", "--seed=1"]
+SMALL = [
+    "--world=sim",
+    "--rate=100",
+    "--concurrency=6",
+    "--workload=register",
+    "--nodes=3",
+    "--time-limit=4",
+    "--budget=1h",
+    "--seed=1",
+]
 
 
 @pytest.fixture(autouse=True)
