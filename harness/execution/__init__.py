@@ -106,7 +106,7 @@ def _judge_trial(
 ) -> Results:
     """Check the history of a trial. It is short, so no checker needs a process of its own."""
     results = judge(history, checkers_here(test), problems, test.nemesis.safety_only)
-    if results.outcome != "no liveness" or crowding is None or not crowding.was_saturated:
+    if results.outcome != "no liveness" or crowding is None or not crowding.was_saturated():
         return results
     # The recovery has repeated its wait. A checker's bound, such as that of availability, was not extended.
     if crowding.is_overbooked or not any(problem.kind == "recovery" for problem in problems):

@@ -9,6 +9,7 @@ Rules
 3. A system that does not recover in any of the waits has failed. Other trials end meanwhile, and the hunt
    starts none on a saturated machine, so the load is not the hunt's. With `--jobs` it may be, and then the
    run has no verdict.
+4. A checker's time bound cannot be extended. If one is missed on a saturated machine, the run has no verdict.
 """
 
 from __future__ import annotations
@@ -28,22 +29,25 @@ class Crowding:
     def __init__(self, *, is_overbooked: bool = False) -> None:
         """`is_overbooked`: whether the hunt starts more trials than there are cores, whatever the load."""
         self.is_overbooked = is_overbooked
-        self.was_saturated = False
-        """Whether the processors were saturated during any wait so far."""
-        self._sample = load.take_sample()
+        self._first = self._sample = load.take_sample()
+        self._has_saturated_wait = False
         self._waits_left = EXTRA_WAITS
 
     def begin_wait(self) -> None:
         self._sample, self._waits_left = load.take_sample(), EXTRA_WAITS
 
-    def end_wait(self) -> bool:
-        """Return whether the processors were saturated since the wait began, or was last repeated."""
-        earlier, self._sample = self._sample, load.take_sample()
-        is_saturated = (self._sample.load_since(earlier) or 0.0) >= SATURATED
-        self.was_saturated |= is_saturated
-        return is_saturated
-
     def should_wait_again(self) -> bool:
         """End a wait that has timed out, and return whether to repeat it."""
+        earlier, self._sample = self._sample, load.take_sample()
+        is_saturated = _is_saturated(earlier, self._sample)
+        self._has_saturated_wait |= is_saturated
         self._waits_left -= 1
-        return self.end_wait() and self._waits_left >= 0
+        return is_saturated and self._waits_left >= 0
+
+    def was_saturated(self) -> bool:
+        """Return whether the processors were saturated over the whole run, or over a wait that timed out."""
+        return self._has_saturated_wait or _is_saturated(self._first, load.take_sample())
+
+
+def _is_saturated(earlier: load.Sample, later: load.Sample) -> bool:
+    return (later.load_since(earlier) or 0.0) >= SATURATED

@@ -143,8 +143,6 @@ class Recovery:
             await asyncio.wait([settling], timeout=max(0.0, (deadline - self.driver.now()) / 1e9))
         if is_late and not silent and settling.done():
             self.problems.add("crowded", CROWDED)
-        elif self.crowding is not None:
-            self.crowding.end_wait()
         if not self.problems.has("interrupted") and self.driver.now() >= deadline:
             if silent:
                 what = f"no operation succeeded on {', '.join(sorted(silent))}"
