@@ -1,58 +1,81 @@
-"""PostgreSQL under Patroni, which makes another server the primary when that is gone.
+"""PostgreSQL under Patroni, which promotes a standby when the primary fails.
 
-On every node are a server, its Patroni, and a member of the etcd that they agree by.
-
-Clients find the primary as libpq does: by asking one server after the other whether it takes writes.
+Each node runs PostgreSQL, Patroni and an etcd member. Clients find the primary through libpq, which tries one
+server after another until one accepts writes. `patroni_settings` describes the settings.
 """
 
 from __future__ import annotations
 
+import asyncio
 import json
 import shlex
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
-import msgspec
-
-from splitbrain.harness.systems import Options, Promise, postgres
+from splitbrain.harness.systems import (
+    Exemption,
+    Options,
+    Promise,
+    patroni_settings,
+    postgres,
+    postgres_settings,
+)
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.http import HttpClient
 from splitbrain.harness.systems.known import Known, lacking
-from splitbrain.harness.systems.search import SearchSpace
-from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, find_fixed
+from splitbrain.harness.systems.patroni_settings import PERIOD as PERIOD
+from splitbrain.harness.systems.patroni_settings import RETRY as RETRY
+from splitbrain.harness.systems.patroni_settings import TTL as TTL
+from splitbrain.harness.systems.patroni_settings import servers
+from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS
 from splitbrain.harness.worlds import Cluster
 
 MODES = "Patroni documentation, Replication modes"
 PORT = 8008
-TTL = 20
-"""Seconds after which the leader's key expires. Since 3.2 Patroni raises any lower value to 20."""
-PERIOD = 1
-"""Seconds from one look around to the next."""
-RETRY = 7
-"""Seconds for which etcd may be silent before a leader gives up: a third of the ttl, as by default."""
 START = f"""{postgres.PROGRAMS}
 "$@" &
 exec """
+_CLONE = """for flag; do
+    case $flag in --connstring=*) source=${flag#*=} ;; esac
+done
+cd data
+rm -rf new old
+pg_basebackup --dbname="$source" --pgdata=new --checkpoint=fast
+[ ! -e postgres ] || mv postgres old
+mv new postgres
+sync .
+rm -rf old"""
+"""Creates a standby's data directory. Patroni's own method writes in place, and after a kill in the middle
+of that it waits for an operator."""
+_REQUEST_SECONDS = 25.0
 
 
 class Patroni(postgres.Postgres):
-    """A cluster with failover."""
+    """A PostgreSQL cluster with failover."""
 
     name = "patroni"
-    settings = ("synchronous_mode", "synchronous_mode_strict", "isolation")
-    operations = tuple(postgres.STATEMENTS)
-    search_space = SearchSpace(nodes=(3,))
+    choices: Mapping[str, Sequence[str]] = {**postgres.SETTINGS, **patroni_settings.CHOICES}
+    operations = ("switchover", "restart", "reinitialize", "reload", "checkpoint", "vacuum")
+    search_space = patroni_settings.SEARCH_SPACE
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        if len(options.nodes) == 1:  # there is no failover
-            return dict.fromkeys(("set", "register"), postgres.FRESH)
+        command = [f"--{name}={value}" for name, value in patroni_settings.parameters(options).items()]
+        unless = []
+        if postgres_settings.is_off(command, "synchronous_commit"):
+            unless.append(Exemption("crash", postgres.ASYNCHRONOUS))
+        if any(postgres_settings.is_off(command, name) for name in ("fsync", "full_page_writes")):
+            unless.append(Exemption("power cut", postgres.NON_DURABLE, recovers=False))
+        if len(servers(options)) == 1:  # there is no failover
+            return dict.fromkeys(("set", "register"), replace(postgres.FRESH, unless=tuple(unless)))
         kept = Promise(
             "Only a node with all acknowledged writes becomes the primary",
             MODES,
             "consistent-prefix",
-            given=_is_on(options, "synchronous_mode"),
+            given=patroni_settings.is_synchronous(options),
+            unless=tuple(unless),
             # A commit whose wait for the standby is cancelled becomes visible, and may still be lost.
             durable_reads=False,
         )
@@ -60,45 +83,31 @@ class Patroni(postgres.Postgres):
         return {"set": replace(kept, staleness=lag), "register": kept}
 
     def missing(self, options: Options) -> str | None:
-        for name in ("synchronous_mode", "synchronous_mode_strict"):
-            if (said := (options.extra or {}).get(name, "false")) not in ("true", "false"):
-                return f"--setting={name}={said}: it is true or false"
-        if _is_on(options, "synchronous_mode_strict") and not _is_on(options, "synchronous_mode"):
-            return "synchronous_mode_strict has no effect without --setting=synchronous_mode=true"
-        return (
-            find_fixed(options, self.settings)
-            or super().missing(replace(options, agent=None, upgrade_to=()))
-            or lacking({_program(options)[0]: "patroni", "etcd": "etcd-server"}, {})
-        )
+        if wrong := patroni_settings.find_mistake(options, _program(options)):
+            return wrong
+        own = {name: text for name, text in (options.extra or {}).items() if name in postgres_settings.OWN}
+        extra = own | patroni_settings.parameters(options)
+        wrong = super().missing(replace(options, agent=None, upgrade_to=(), extra=extra))
+        return wrong or lacking({_program(options)[0]: "patroni", "etcd": "etcd-server"}, {})
 
     def files(self, record: str) -> Sequence[str]:
         return ("postgres/pg_wal/*",) if record == "log" else ("**",)
 
     async def install(self, cluster: Cluster, options: Options, node: str) -> None:
-        address, everybody = cluster.address(node), [cluster.address(one) for one in options.nodes]
-        user = {"username": "postgres"}
+        address, user = cluster.address(node), {"username": "postgres"}
+        flags = ["encoding=UTF8", "locale=C", *postgres_settings.initdb_flags(options)]
         configuration = {
             "scope": "splitbrain",
             "name": node,
             "restapi": {"listen": f"0.0.0.0:{PORT}", "connect_address": f"{address}:{PORT}"},
-            "etcd3": {"hosts": [f"{one}:2379" for one in everybody]},
+            "etcd3": {
+                "hosts": [f"{cluster.address(one)}:2379" for one in patroni_settings.etcd_members(options)]
+            },
             "bootstrap": {
-                "dcs": {
-                    "ttl": TTL,
-                    "loop_wait": PERIOD,
-                    "retry_timeout": RETRY,
-                    "synchronous_mode": _is_on(options, "synchronous_mode"),
-                    "synchronous_mode_strict": _is_on(options, "synchronous_mode_strict"),
-                    "postgresql": {
-                        "use_pg_rewind": True,
-                        # Who is cut off does not end before its replicas have all, or this is over.
-                        # Whoever gave up an operation leaves a connection that still waits for a replica.
-                        "parameters": {"wal_sender_timeout": "5s", "max_connections": 300},
-                    },
-                },
-                "initdb": [{"encoding": "UTF8"}, {"locale": "C"}],
+                "dcs": patroni_settings.dynamic_configuration(options),
+                "initdb": [dict([flag.split("=")]) if "=" in flag else flag for flag in flags],
                 "pg_hba": ["host all,replication all all trust"],
-                "post_init": f"psql --no-psqlrc --command={shlex.quote(postgres.SCHEMA)}",
+                "post_init": f"psql --no-psqlrc --command={shlex.quote(postgres_settings.schema(options))}",
             },
             "postgresql": {
                 "listen": "0.0.0.0:5432",
@@ -107,70 +116,109 @@ class Patroni(postgres.Postgres):
                 "pgpass": "pgpass",
                 "authentication": {"superuser": user, "replication": user},
                 "parameters": {"unix_socket_directories": ""},
+                "create_replica_methods": ["clone"],
+                "clone": {"command": "sh -e clone.sh", "keep_data": True},
             },
         }
-        await cluster.write(node, "patroni.yml", json.dumps(configuration).encode())  # which is YAML, too
+        await cluster.write(node, "clone.sh", _CLONE.encode())
+        await cluster.write(node, "patroni.yml", json.dumps(configuration).encode())  # JSON is valid YAML
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        address = cluster.address(node)
-        members = ",".join(f"{one}=http://{cluster.address(one)}:2380" for one in options.nodes)
-        etcd = {
-            "--name": node,
-            "--data-dir": "data/etcd",
-            "--listen-client-urls": "http://0.0.0.0:2379",
-            "--advertise-client-urls": f"http://{address}:2379",
-            "--listen-peer-urls": f"http://{address}:2380",
-            "--initial-advertise-peer-urls": f"http://{address}:2380",
-            "--initial-cluster": members,
-            "--logger": "zap",
-            "--pre-vote": "true",  # the default since 3.5: a member that rejoins forces no election
-        }
-        script = START + shlex.join([*_program(options), "patroni.yml"])
-        command = ["sh", "-c", script, "sh", "etcd", *(f"{name}={value}" for name, value in etcd.items())]
+        command = (
+            _etcd_command(cluster, options, node)
+            if node in patroni_settings.etcd_members(options)
+            else ["true"]
+        )
+        if node in servers(options):
+            command = ["sh", "-c", START + shlex.join([*_program(options), "patroni.yml"]), "sh", *command]
         await cluster.start(node, command, {}, user="postgres")
 
     async def version(self, cluster: Cluster, options: Options) -> str:
-        told = await cluster.run(options.nodes[0], [*_program(options), "--version"])
-        return told.stdout.decode().removeprefix("patroni").strip()
+        return str(
+            json.loads(await _request(cluster, options.nodes[0], "GET", "patroni"))["patroni"]["version"]
+        )
 
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
-        """The node that most call leader. One that is cut off may still know an old one."""
-        called: Counter[str] = Counter()
-        for node in filter(cluster.running, options.nodes):
-            client = HttpClient(cluster, node, PORT)
-            try:
-                answer = await client.request("GET", "/cluster")
-                members = msgspec.json.decode(answer.body)["members"]
-                called.update(member["name"] for member in members if member["role"] == "leader")
-            except (Refused, Indeterminate, msgspec.DecodeError):
-                continue
-            finally:
-                await client.close()
-        ((name, votes),) = called.most_common(1) or [("", 0)]
-        return name if 2 * votes > len(options.nodes) else None
+        """Return the leader according to most nodes that respond. An isolated node may name an old one."""
+        votes: list[str | None] = []
+
+        async def ask(node: str) -> None:
+            with suppress(Refused, Indeterminate, TimeoutError, ValueError):
+                members = json.loads(await _request(cluster, node, "GET", "cluster", timeout=1.5))["members"]
+                votes.append(next((one["name"] for one in members if one["role"] == "leader"), None))
+
+        await asyncio.gather(*map(ask, filter(cluster.running, servers(options))))
+        return next((name for name, count in Counter(votes).items() if 2 * count > len(votes)), None)
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
         primary = await self.leader(cluster, options)
-        return primary is not None and await postgres.followed(cluster, options, primary)
+        if primary is None:
+            return False
+        return await postgres.followed(cluster, replace(options, nodes=servers(options)), primary)
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
-        nearest_first = sorted(options.nodes, key=lambda other: other != node)
-        hosts = ",".join(cluster.address(other) for other in nearest_first)
+        nearest_first = sorted(servers(options), key=lambda other: other != node)
+        hosts = ",".join(map(cluster.address, nearest_first))
+        if node not in nearest_first:  # it has no server for stale reads
+            options = replace(options, reads="consistent")
         return await postgres.client(cluster, options, node, f"host={hosts} target_session_attrs=read-write")
 
+    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+        """Do the operation on the node. A switchover is away from it if it is the leader, and else to it."""
+        if operation in postgres.STATEMENTS:
+            await super().operate(cluster, options, node, operation)
+            return
+        body = {}
+        if operation == "switchover":
+            leader = await self.leader(cluster, options)
+            if leader is None:
+                raise Refused("there is no leader")
+            body = {"leader": leader} if node == leader else {"leader": leader, "candidate": node}
+        await _request(cluster, node, "POST", operation, json.dumps(body).encode())
+
+    def replicas(self, options: Options) -> Sequence[str]:
+        return servers(options)
+
     def fault_seconds(self, options: Options) -> float:
-        return TTL + 10.0  # until the key is gone, and for the new primary to serve a while
+        return patroni_settings.ttl(options) + 10.0  # the key expires, and the new primary serves for a while
 
     def recovery_bound(self, options: Options) -> float:
-        return TTL + 30.0  # a failover, and the old primary's data are rewound
+        return max(TTL, patroni_settings.ttl(options)) + 30.0  # a failover, and a rewind of the old primary
 
 
 def _program(options: Options) -> Sequence[str]:
     return options.agent or ["patroni"]
 
 
-def _is_on(options: Options, setting: str) -> bool:
-    return (options.extra or {}).get(setting) == "true"
+def _etcd_command(cluster: Cluster, options: Options, node: str) -> list[str]:
+    address, members = cluster.address(node), patroni_settings.etcd_members(options)
+    flags = {
+        "name": node,
+        "data-dir": "data/etcd",
+        "listen-client-urls": "http://0.0.0.0:2379",
+        "advertise-client-urls": f"http://{address}:2379",
+        "listen-peer-urls": f"http://{address}:2380",
+        "initial-advertise-peer-urls": f"http://{address}:2380",
+        "initial-cluster": ",".join(f"{one}=http://{cluster.address(one)}:2380" for one in members),
+        "logger": "zap",
+        "pre-vote": "true",  # the default since 3.5: a member that rejoins forces no election
+    }
+    return ["etcd", *(f"--{name}={value}" for name, value in flags.items())]
+
+
+async def _request(
+    cluster: Cluster, node: str, method: str, path: str, body: bytes = b"", timeout: float = _REQUEST_SECONDS
+) -> str:
+    """Call Patroni's REST API and return the body. Raises Refused, Indeterminate or TimeoutError."""
+    client = HttpClient(cluster, node, PORT)
+    try:
+        async with asyncio.timeout(timeout):
+            response = await client.request(method, f"/{path}", body)
+    finally:
+        await client.close()
+    if response.status >= 300:
+        raise Refused(response.text())
+    return response.text()
 
 
 _SYNCHRONOUS = "--setting=synchronous_mode=true --setting=synchronous_mode_strict=true"

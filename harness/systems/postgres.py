@@ -99,6 +99,7 @@ class Postgres(System):
     name = "postgres"
     settings: Sequence[str] | None = None
     """`postgres_settings` lists the adapter's own. The server checks the others."""
+    choices: Mapping[str, Sequence[str]] = SETTINGS
     operations: Sequence[str] = (*STATEMENTS, "backup")
     search_space = postgres_search.SEARCH_SPACE
 

@@ -1,0 +1,184 @@
+"""The settings of Patroni's adapter, and its search space.
+
+A setting is a dotted path in Patroni's dynamic configuration, such as `postgresql.parameters.work_mem`, with
+a JSON value or a string. The settings of `postgres_settings.OWN` apply too, and these:
+
+synchronous_mode=strict   short for synchronous_mode=true and synchronous_mode_strict=true
+etcd=dedicated            the last node runs a single etcd member and no database, so that the other nodes
+                          can fail without taking etcd's quorum with them
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+from collections.abc import Sequence
+from functools import cache
+from typing import Any
+
+from splitbrain.harness.systems import Options, postgres_search, postgres_settings
+from splitbrain.harness.systems.search import SearchSpace, Setting
+from splitbrain.harness.systems.settings import find_fixed, find_invalid
+
+TTL = 20
+"""The default lifetime of the leader's key, in seconds. Since 3.2 Patroni raises any lower value to 20."""
+PERIOD = 1
+"""Patroni's `loop_wait`, in seconds."""
+RETRY = 7
+"""Patroni's `retry_timeout`, in seconds: a third of the ttl, as by default."""
+
+_PARAMETER = "postgresql.parameters."
+CHOICES = {
+    "etcd": ("colocated", "dedicated"),
+    "synchronous_mode": ("false", "true", "strict", "quorum"),
+    "synchronous_mode_strict": ("false", "true"),
+}
+_DYNAMIC = (
+    *("ttl", "loop_wait", "retry_timeout", "failsafe_mode", "check_timeline", "max_timelines_history"),
+    *("synchronous_mode", "synchronous_mode_strict", "synchronous_node_count"),
+    *("maximum_lag_on_failover", "maximum_lag_on_syncnode"),
+    *("primary_start_timeout", "primary_stop_timeout", "primary_race_backoff"),
+    *("slots", "ignore_slots", "member_slots_ttl", "postgresql"),
+)
+"""The top-level keys of the page "Dynamic Configuration Settings". Patroni ignores any other."""
+_OF_POSTGRESQL = (
+    *("use_pg_rewind", "use_slots", "recovery_conf", "pg_hba", "pg_ident", "parameters"),
+    *("parameters_primary", "parameters_replica"),
+    *("remove_data_directory_on_rewind_failure", "remove_data_directory_on_diverged_timelines"),
+)
+
+SEARCH_SPACE = SearchSpace(
+    settings=(
+        Setting("synchronous_mode", ("true", "strict")),
+        Setting("etcd", ("dedicated",)),
+        Setting("ttl", ("5",), optional=True),
+        Setting("failsafe_mode", ("true",)),
+        Setting("check_timeline", ("true",)),
+        Setting("synchronous_node_count", ("2",)),
+        Setting("max_timelines_history", ("1",)),
+        Setting("postgresql.use_slots", ("false",)),
+        Setting("wal_segment_size", ("1MB",)),
+        *(Setting(_PARAMETER + one.name, one.values) for one in postgres_search.STORAGE),
+    ),
+    nodes=(3,),
+    moments={"switchover": "received switchover request", "checkpoint": "checkpoint starting"},
+    events={
+        "a standby was promoted": "promoted self to leader",
+        "a primary was demoted": "Demoting self",
+        "an old primary was rewound": "running pg_rewind",
+        "a standby became synchronous": "Assigning synchronous standby status",
+    },
+)
+
+
+def servers(options: Options) -> tuple[str, ...]:
+    """Return the nodes that run Patroni and PostgreSQL."""
+    return options.nodes[:-1] if _choice(options, "etcd") == "dedicated" else options.nodes
+
+
+def etcd_members(options: Options) -> tuple[str, ...]:
+    return options.nodes[-1:] if _choice(options, "etcd") == "dedicated" else options.nodes
+
+
+def ttl(options: Options) -> int:
+    text = (options.extra or {}).get("ttl", "")
+    return int(text) if text.isdecimal() else TTL
+
+
+def is_synchronous(options: Options) -> bool:
+    """Return whether a commit waits until a standby has it on disk."""
+    commit = parameters(options).get("synchronous_commit", "on").lower()
+    return _choice(options, "synchronous_mode") != "false" and commit in ("on", "true", "remote_apply")
+
+
+def parameters(options: Options) -> dict[str, str]:
+    """Return the settings that are parameters of PostgreSQL, without their prefix."""
+    given = (options.extra or {}).items()
+    return {
+        name.removeprefix(_PARAMETER).lower(): text for name, text in given if name.startswith(_PARAMETER)
+    }
+
+
+def dynamic_configuration(options: Options) -> dict[str, Any]:
+    """Return the configuration with which Patroni bootstraps the cluster."""
+    configuration: dict[str, Any] = {
+        "ttl": TTL,
+        "loop_wait": PERIOD,
+        "retry_timeout": max(1, round(ttl(options) * RETRY / TTL)),
+        "postgresql": {
+            "use_pg_rewind": True,
+            "remove_data_directory_on_rewind_failure": True,
+            "parameters": {
+                "wal_sender_timeout": "5s",  # an isolated primary waits this long when it shuts down
+                "max_connections": 300,  # each timed-out commit leaves a connection that waits for a standby
+                "wal_keep_size": "1GB",
+                "wal_keep_segments": 1024 // postgres_settings.segment_megabytes(options),
+                "log_checkpoints": "on",
+            },
+        },
+    }
+    for name, text in (options.extra or {}).items():
+        if name != "etcd" and name not in postgres_settings.OWN:
+            *path, key = name.split(".", 2)
+            inner = configuration
+            for step in path:
+                inner = inner.setdefault(step, {})
+            inner[key] = text if name.startswith(_PARAMETER) else _decode(text)
+    if _choice(options, "synchronous_mode") == "strict":
+        configuration |= {"synchronous_mode": True, "synchronous_mode_strict": True}
+    return configuration
+
+
+def find_mistake(options: Options, program: Sequence[str]) -> str | None:
+    """Return an error message if a setting is wrong, or if the Patroni `program` would ignore it."""
+    given = options.upgraded().extra or {}
+    if wrong := find_invalid(options, CHOICES) or find_fixed(options, given):
+        return wrong
+    if wrong := next(filter(None, map(_find_unknown, given)), None):
+        return wrong
+    mode = _choice(options, "synchronous_mode")
+    if _choice(options, "synchronous_mode_strict") == "true" and mode == "false":
+        return "synchronous_mode_strict has no effect without --setting=synchronous_mode=true"
+    if not servers(options):
+        return "--setting=etcd=dedicated needs at least two nodes"
+    if not given.get("ttl", "0").isdecimal():
+        return f"--setting=ttl={given['ttl']}: expected a whole number of seconds"
+    if ttl(options) < TTL and _version(tuple(program)) >= (3, 2):
+        return f"--setting=ttl={given['ttl']}: since 3.2 Patroni raises a ttl below {TTL} to {TTL}"
+    if mode == "quorum" and () < _version(tuple(program)) < (4, 0):
+        return "--setting=synchronous_mode=quorum needs Patroni 4.0"
+    return None
+
+
+def _find_unknown(name: str) -> str | None:
+    first, second, third, *_ = [*name.split("."), "", ""]
+    if first == "postgresql" and (second not in _OF_POSTGRESQL or (second == "parameters" and not third)):
+        known = ", ".join(one + ".NAME" * (one == "parameters") for one in _OF_POSTGRESQL)
+        return f"patroni has no setting {name!r}; under postgresql there are {known}"
+    if name not in (*CHOICES, *postgres_settings.OWN, *_DYNAMIC) and first not in ("postgresql", "slots"):
+        known = ", ".join(["etcd", *postgres_settings.OWN, *_DYNAMIC])
+        return f"patroni has no setting {name!r}; there are {known}"
+    return None
+
+
+def _choice(options: Options, name: str) -> str:
+    return (options.extra or {}).get(name, CHOICES[name][0]).lower()
+
+
+def _decode(text: str) -> Any:
+    try:
+        return json.loads(text)
+    except ValueError:
+        return text
+
+
+@cache
+def _version(program: tuple[str, ...]) -> tuple[int, ...]:
+    """Return Patroni's major and minor version, or () if the program does not print one."""
+    try:
+        output = subprocess.run([*program, "--version"], capture_output=True, text=True, check=False).stdout
+    except OSError:
+        return ()
+    found = re.search(r"(\d+)\.(\d+)", output)
+    return tuple(map(int, found.groups())) if found else ()
