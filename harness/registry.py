@@ -40,6 +40,8 @@ SYSTEMS: Mapping[str, str] = {
     "nats": "splitbrain.harness.systems.nats:Nats",
     "rabbitmq": "splitbrain.harness.systems.rabbitmq:RabbitMQ",
     "serf": "splitbrain.harness.systems.serf:Serf",
+    "mongodb": "splitbrain.harness.systems.mongodb:MongoDB",
+    "pysyncobj": "splitbrain.harness.systems.pysyncobj:PySyncObj",
     "maelstrom": "splitbrain.harness.systems.maelstrom:Maelstrom",
     "memory": "splitbrain.harness.systems.memory:Memory",
 }

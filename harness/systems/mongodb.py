@@ -1,0 +1,398 @@
+"""MongoDB 4.2 or newer: one replica set, or a sharded cluster with `--setting=shards=N`.
+
+Every node has a member of every replica set, so a fault of a node hits all of them. In a sharded cluster a
+client talks to the mongos on its own node. `--agent` is mongod, and mongos must be in the same directory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import shlex
+import shutil
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from posixpath import dirname, join
+from typing import Any
+
+from splitbrain.harness.history import Versioned
+from splitbrain.harness.systems import Exemption, Options, Promise, System, mongodb_settings, tail_of_log
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.known import Known, lacking
+from splitbrain.harness.systems.mongodb_settings import setting
+from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, configurations
+from splitbrain.harness.worlds import Cluster, SetupError
+
+LINEARIZABLE = Promise(
+    "Reads and writes of one document are linearizable", 'MongoDB manual, Read Concern "linearizable"'
+)
+COMMITTED = Promise(
+    "Majority writes are not rolled back; reads show only such writes, but may be stale",
+    'MongoDB manual, Read Concern "majority"',
+    "consistent-prefix",
+)
+SNAPSHOT = Promise(
+    "Transactions have snapshot isolation", 'MongoDB manual, Read Concern "snapshot"', "snapshot-isolation"
+)
+UNJOURNALED = Exemption("crash", "MongoDB manual, writeConcernMajorityJournalDefault")
+
+PORT = 27017
+"""Of the process that clients talk to: mongos, or the mongod of the only replica set."""
+FORM_SECONDS = 120.0
+_FAILURES = (Refused, Indeterminate, TimeoutError)
+_PRIMARY, _SECONDARY = 1, 2
+
+_SUPERVISE = """trap 'kill $(jobs -p); wait; exit' TERM
+{}
+wait -n
+status=$?
+kill -KILL $(jobs -p)
+exit $status"""
+"""Runs the node's processes, and exits when one of them does, so that the harness sees a crash."""
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaSet:
+    """A replica set with a member on each node."""
+
+    name: str
+    port: int
+    role: str = ""
+    """In a sharded cluster: `shardsvr` or `configsvr`."""
+
+    def seeds(self, cluster: Cluster, options: Options) -> str:
+        return ",".join(f"{cluster.address(node)}:{self.port}" for node in options.nodes)
+
+
+class MongoDB(System):
+    """One replica set, or one sharded cluster."""
+
+    name = "mongodb"
+    settings = None
+    """`mongodb_settings` lists them."""
+    choices = mongodb_settings.OWN
+    operations = ("step-down", "reconfiguration", "compaction", "fsync")
+    search_space = mongodb_settings.SEARCH_SPACE
+
+    def __init__(self) -> None:
+        self._major_versions: dict[tuple[str, ...], int] = {}
+
+    def promises(self, options: Options) -> Mapping[str, Promise]:
+        concern = _read_concern(options)
+        converges = replace(COMMITTED, staleness=CONVERGENCE_SECONDS)
+        promised = {"register": COMMITTED, "set": converges, "counter": converges}
+        if concern == "linearizable":
+            promised |= {"register": LINEARIZABLE, "counter": LINEARIZABLE}
+        elif concern == "local":  # such reads show writes that may be rolled back
+            promised = {name: replace(one, given=False) for name, one in promised.items()}
+        promised |= dict.fromkeys(("append", "inserts", "wr", "bank", "long-fork"), SNAPSHOT)
+        is_majority = setting(options, "write_concern") == "majority"
+        unless = () if mongodb_settings.is_journaled(options) else (UNJOURNALED,)
+        return {
+            name: replace(one, given=one.given and is_majority, unless=unless)
+            for name, one in promised.items()
+        }
+
+    def missing(self, options: Options) -> str | None:
+        if wrong := mongodb_settings.find_mistake(options):
+            return wrong
+        for one in configurations(options):
+            for program in (_mongod(one)[0], *[_mongos(one)] * _is_sharded(one)):
+                if shutil.which(program) is None:
+                    return f"{program} is not installed: conda-forge's package mongodb has it"
+            if wrong := mongodb_settings.find_rejected(_mongod(one), one):
+                return wrong
+        return lacking({"bash": "bash"}, {"pymongo": "pymongo<4.18"})
+
+    def files(self, record: str) -> Sequence[str]:
+        return ("*/journal/*",) if record == "log" else ("**",)
+
+    async def start(self, cluster: Cluster, options: Options, node: str) -> None:
+        common = ["--bind_ip_all", "--nounixsocket", "--quiet"]
+        is_quiescing = await self._major_version(cluster, options, node) >= 5
+        lines = []
+        for one in _replica_sets(options):
+            command = [*_mongod(options), *common, *mongodb_settings.flags(options)]
+            command += [f"--replSet={one.name}", f"--port={one.port}", f"--dbpath=data/{one.name}"]
+            command += [f"--{one.role}"] * bool(one.role)
+            # The default of 15 s is longer than the harness waits after SIGTERM.
+            command += ["--setParameter=shutdownTimeoutMillisForSignaledShutdown=1500"] * is_quiescing
+            lines.append(f"mkdir -p data/{one.name}; {shlex.join(command)} &")
+        if _is_sharded(options):
+            config = _replica_sets(options)[-1]
+            command = [
+                _mongos(options),
+                *common,
+                f"--configdb={config.name}/{config.seeds(cluster, options)}",
+            ]
+            command += ["--setParameter=mongosShutdownTimeoutMillisForSignaledShutdown=1500"] * is_quiescing
+            lines.append(f"{shlex.join(command)} &")
+        await cluster.start(node, ["bash", "-c", _SUPERVISE.format("\n".join(lines))], {})
+
+    async def form(self, cluster: Cluster, options: Options) -> None:
+        first = options.nodes[0]
+
+        async def initiate(one: ReplicaSet) -> None:
+            hosts = one.seeds(cluster, options).split(",")
+            config = {
+                **mongodb_settings.replica_set_fields(options),
+                "_id": one.name,
+                "members": [{"_id": number, "host": host} for number, host in enumerate(hosts)],
+                **({"configsvr": True} if one.role == "configsvr" else {}),
+            }
+            for node in options.nodes:
+                await _insist(cluster, partial(_run, cluster, node, one.port, {"ping": 1}))
+            try:
+                await _run(cluster, first, one.port, {"replSetInitiate": config}, timeout=FORM_SECONDS)
+            except _FAILURES as error:
+                raise SetupError(f"mongod did not initiate the replica set {one.name}: {error}") from error
+            await _insist(cluster, lambda: _find_primary(cluster, options, one))
+
+        await asyncio.gather(*map(initiate, _replica_sets(options)))
+        if _is_sharded(options):
+            await self._shard(cluster, options)
+        else:  # a transaction cannot create a collection in 4.2
+
+            async def create() -> None:
+                primary = await _find_primary(cluster, options, _replica_sets(options)[0])
+                # Unlike `create`, this succeeds if an earlier attempt has made the collection.
+                index = {"createIndexes": "kv", "indexes": [{"key": {"_id": 1}, "name": "_id_"}]}
+                await _run(cluster, primary, PORT, index, database="splitbrain")
+
+            await _insist(cluster, create)
+
+    async def version(self, cluster: Cluster, options: Options) -> str:
+        return str((await _run(cluster, options.nodes[0], PORT, {"buildInfo": 1}))["version"])
+
+    async def leader(self, cluster: Cluster, options: Options) -> str | None:
+        """Return the primary of the first shard, or of the only replica set."""
+        return await _find_primary(cluster, options, _replica_sets(options)[0])
+
+    async def settled(self, cluster: Cluster, options: Options) -> bool:
+        """Return whether every member serves, and has all of its primary's writes."""
+        try:
+            for one in _replica_sets(options):
+                states = [status["myState"] for status in (await _statuses(cluster, options, one)).values()]
+                if sorted(states) != [_PRIMARY, *[_SECONDARY] * (len(options.nodes) - 1)]:
+                    return False
+                await _replicate(cluster, options, one, len(options.nodes))
+        except _FAILURES:
+            return False
+        return True
+
+    async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
+        from splitbrain.harness.systems.mongodb_client import MongoKV  # its library may be missing
+
+        first = _replica_sets(options)[0]
+        uri = f"mongodb://{first.seeds(cluster, options)}/?replicaSet={first.name}&"
+        if _is_sharded(options):
+            uri = f"mongodb://{cluster.address(node)}:{PORT}/?"
+        uri += f"retryWrites={setting(options, 'retry_writes')}&heartbeatFrequencyMS=1000"
+        uri += "&serverSelectionTimeoutMS=2000&socketTimeoutMS=1500"
+        concerns = setting(options, "write_concern"), _read_concern(options)
+        return await cluster.client(MongoKV, uri, *concerns, options.reads == "stale", at=node)
+
+    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+        """Do the operation on each of the node's members. It counts as done if any of them did it."""
+
+        async def operate_on(one: ReplicaSet) -> None:
+            match operation:
+                case "step-down":
+                    await _run(
+                        cluster, node, one.port, {"replSetStepDown": 2, "secondaryCatchUpPeriodSecs": 1}
+                    )
+                case "reconfiguration":
+                    await _toggle_priority(cluster, options, one, node)
+                case "compaction":
+                    command = {"compact": "kv", "force": True}
+                    await _run(cluster, node, one.port, command, database="splitbrain")
+                case "fsync":
+                    await _run(cluster, node, one.port, {"fsync": 1})
+
+        outcomes = await asyncio.gather(*map(operate_on, _replica_sets(options)), return_exceptions=True)
+        for outcome in outcomes:
+            if outcome is not None and (None not in outcomes or not isinstance(outcome, _FAILURES)):
+                raise outcome
+
+    async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
+        """Empty the node's disk, so that it makes an initial sync.
+
+        The node may be part of the majority that has a write, so all other members must have it first.
+        """
+        async with asyncio.timeout(15):
+            for one in _replica_sets(options):
+                while True:
+                    with suppress(*_FAILURES):
+                        await _replicate(cluster, options, one, len(options.nodes) - 1)
+                        break
+                    await asyncio.sleep(0.2)
+        await cluster.wipe(node)
+
+    async def is_whole(self, cluster: Cluster, options: Options) -> bool:
+        return await self.settled(cluster, options)
+
+    async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
+        await _run(cluster, node, _replica_sets(options)[0].port, {"replSetStepUp": 1})
+        return await self.leader(cluster, options) == node
+
+    def replicas(self, options: Options) -> Sequence[str]:
+        return options.nodes
+
+    async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+        copy = {}
+        for one in _replica_sets(options):
+            if one.role != "configsvr":
+                for document in await _call(cluster, node, one.port, "documents"):
+                    version = document.get("writes", 0)
+                    copy[f"{one.name}/{document['_id']}"] = Versioned(document["value"], version)
+        return copy
+
+    def recovery_bound(self, options: Options) -> float:
+        return 60.0  # a mongos of 4.2 looks for primaries every 30 s
+
+    async def _major_version(self, cluster: Cluster, options: Options, node: str) -> int:
+        program = tuple(_mongod(options))
+        if program not in self._major_versions:
+            output = (await cluster.run(node, [*program, "--version"], timeout=60)).check().stdout
+            found = re.search(rb"db version v(\d+)", output)
+            if found is None:
+                raise SetupError(f"{program[0]} is not mongod: --version does not print `db version`")
+            self._major_versions[program] = int(found[1])
+        return self._major_versions[program]
+
+    async def _shard(self, cluster: Cluster, options: Options) -> None:
+        """Add the shards, and spread the collection over them by the hash of the key."""
+        shards = _replica_sets(options)[:-1]
+        commands: list[dict[str, Any]] = [
+            *({"addShard": f"{one.name}/{one.seeds(cluster, options)}"} for one in shards),
+            {"enableSharding": "splitbrain"},
+            {"shardCollection": "splitbrain.kv", "key": {"_id": "hashed"}},
+        ]
+        for command in commands:
+            await _insist(cluster, partial(_run, cluster, options.nodes[0], PORT, command, timeout=30))
+
+
+def _mongod(options: Options) -> Sequence[str]:
+    return options.agent or ["mongod"]
+
+
+def _mongos(options: Options) -> str:
+    return join(dirname(_mongod(options)[0]), "mongos")
+
+
+def _is_sharded(options: Options) -> bool:
+    return setting(options, "shards") != "0"
+
+
+def _read_concern(options: Options) -> str:
+    concern = setting(options, "read_concern")
+    return "majority" if options.reads == "stale" and concern == "linearizable" else concern
+
+
+def _replica_sets(options: Options) -> Sequence[ReplicaSet]:
+    """Return the only replica set, or the shards followed by the config servers."""
+    if not _is_sharded(options):
+        return [ReplicaSet("rs", PORT)]
+    count = int(setting(options, "shards"))
+    shards = [ReplicaSet(f"shard{number}", PORT + 2 + number, "shardsvr") for number in range(count)]
+    return [*shards, ReplicaSet("configs", PORT + 1, "configsvr")]
+
+
+async def _call(
+    cluster: Cluster, node: str, port: int, method: str, *arguments: Any, timeout: float = 10.0
+) -> Any:
+    """Call a method of an `Administrator` of one process. Raises one of `_FAILURES`."""
+    from splitbrain.harness.systems.mongodb_client import Administrator  # its library may be missing
+
+    async with asyncio.timeout(timeout):
+        administrator = await cluster.client(Administrator, cluster.address(node), port, at=node)
+        try:
+            return await getattr(administrator, method)(*arguments)
+        finally:
+            await administrator.close()
+
+
+async def _run(
+    cluster: Cluster,
+    node: str,
+    port: int,
+    command: Mapping[str, Any],
+    *,
+    database: str = "admin",
+    timeout: float = 10.0,
+) -> Any:
+    return await _call(cluster, node, port, "run", database, command, timeout=timeout)
+
+
+async def _insist(cluster: Cluster, step: Callable[[], Awaitable[Any]]) -> None:
+    """Repeat a step of the setup until it succeeds. Raises SetupError."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + FORM_SECONDS
+    while True:
+        for node in cluster.nodes:
+            if not cluster.running(node):
+                raise SetupError(f"a process of {node} exited\n{tail_of_log(cluster, node)}")
+        try:
+            await step()
+            return
+        except _FAILURES as error:
+            if loop.time() > deadline or "PyMongo requires" in str(error):
+                raise SetupError(f"the cluster did not form: {error or 'timeout'}") from error
+        await asyncio.sleep(0.2)
+
+
+async def _statuses(cluster: Cluster, options: Options, one: ReplicaSet) -> dict[str, Any]:
+    """Return the reply to replSetGetStatus of each member that responds within a second."""
+    statuses = {}
+
+    async def ask(node: str) -> None:
+        with suppress(*_FAILURES):
+            statuses[node] = await _run(cluster, node, one.port, {"replSetGetStatus": 1}, timeout=1)
+
+    await asyncio.gather(*map(ask, filter(cluster.running, options.nodes)))
+    return statuses
+
+
+async def _find_primary(cluster: Cluster, options: Options, one: ReplicaSet) -> str:
+    """Return the node of the primary with the highest term. Raises Refused if there is none."""
+    statuses = await _statuses(cluster, options, one)
+    primaries = [node for node, status in statuses.items() if status["myState"] == _PRIMARY]
+    if not primaries:
+        raise Refused(f"{one.name} has no primary")
+    return max(primaries, key=lambda node: statuses[node]["term"])
+
+
+async def _replicate(cluster: Cluster, options: Options, one: ReplicaSet, members: int) -> None:
+    """Wait until that many members have the primary's whole oplog on disk. Raises one of `_FAILURES`."""
+    concern = {"w": members, "j": mongodb_settings.is_journaled(options), "wtimeout": 1000}
+    note = {"appendOplogNote": 1, "data": {"from": "splitbrain"}, "writeConcern": concern}
+    await _run(cluster, await _find_primary(cluster, options, one), one.port, note)
+
+
+async def _toggle_priority(cluster: Cluster, options: Options, one: ReplicaSet, node: str) -> None:
+    """Switch the priority of the node's member between 1 and 2. A higher priority takes over as primary."""
+    primary = await _find_primary(cluster, options, one)
+    config = (await _run(cluster, primary, one.port, {"replSetGetConfig": 1}))["config"]
+    member = config["members"][options.nodes.index(node)]
+    member["priority"] = 3 - member["priority"]
+    config["version"] += 1
+    await _run(cluster, primary, one.port, {"replSetReconfig": config})
+
+
+KNOWN = (
+    Known(
+        "A failover loses writes that only the primary acknowledged",
+        "--workload=set --nodes=3 --nemesis=partition:leader --setting=write_concern=1 --time-limit=20",
+        "allowed",
+        "https://www.mongodb.com/docs/manual/core/replica-set-rollbacks/",
+        shown="Lost",
+    ),
+    Known(
+        "Majority writes and linearizable reads are linearizable",
+        "--workload=register --nodes=3 --nemesis=partition,kill --time-limit=20",
+        "valid",
+        LINEARIZABLE.source,
+    ),
+)

@@ -1,0 +1,172 @@
+"""MongoDB clients, on the library `pymongo`.
+
+A key is a document `{_id: key, value: ..., writes: n}` in `splitbrain.kv`. Every write increments `writes`,
+because a deposed primary can acknowledge a write that changes nothing.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from functools import cache
+from typing import Any
+
+from bson import json_util
+from pymongo import MongoClient, ReadPreference
+from pymongo.errors import PyMongoError, ServerSelectionTimeoutError
+from pymongo.read_concern import ReadConcern
+from pymongo.write_concern import WriteConcern
+
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+
+DATABASE, COLLECTION = "splitbrain", "kv"
+COMMIT_SECONDS = 5.0
+"""How long a client retries a commit whose result is unknown."""
+
+_READ_MILLISECONDS = 3000
+_DUPLICATE_KEY = 11000
+
+Document = dict[str, Any]
+
+
+class MongoKV:
+    """A workload's client, with one session. Implements `KV`, `Interactive` and `Counting`.
+
+    Transactions have the read concern `snapshot`, and other reads have `read_concern`.
+    """
+
+    def __init__(self, uri: str, write_concern: str, read_concern: str, is_stale: bool) -> None:
+        driver = _driver(uri)
+        self._write_concern = WriteConcern(int(write_concern) if write_concern.isdigit() else write_concern)
+        self._writes = driver[DATABASE][COLLECTION].with_options(write_concern=self._write_concern)
+        preference = ReadPreference.SECONDARY_PREFERRED if is_stale else ReadPreference.PRIMARY
+        self._reads, self._scans = (
+            self._writes.with_options(read_concern=ReadConcern(level), read_preference=preference)
+            # A linearizable read must select one document.
+            for level in (read_concern, "majority" if read_concern == "linearizable" else read_concern)
+        )
+        self._session = driver.start_session(causal_consistency=False)
+
+    def read(self, key: str) -> Any:
+        with _no_effect():
+            found = self._reads.find_one({"_id": key}, max_time_ms=_READ_MILLISECONDS, session=self._session)
+        return found and found["value"]
+
+    def scan(self, prefix: str) -> dict[str, Any]:
+        with _no_effect():
+            found = self._scans.find({"_id": {"$regex": f"^{re.escape(prefix)}"}}, session=self._session)
+            return {one["_id"]: one["value"] for one in found.batch_size(100_000)}
+
+    def write(self, key: str, value: Any) -> None:
+        self._update(key, {"$set": {"value": value}, "$inc": {"writes": 1}})
+
+    def delete(self, key: str) -> None:
+        self.write(key, None)
+
+    def append(self, key: str, element: Any) -> None:
+        self._update(key, {"$push": {"value": element}, "$inc": {"writes": 1}})
+
+    def add(self, key: str, amount: int) -> None:
+        self._update(key, {"$inc": {"value": amount, "writes": 1}})
+
+    def count(self, key: str) -> int:
+        return self.read(key) or 0
+
+    def cas(self, key: str, old: Any, new: Any) -> bool:
+        # The driver does not retry a plain command. A retry's mismatch would not prove that the first
+        # attempt has no effect.
+        change = {"$set": {"value": new}, "$inc": {"writes": 1}}
+        update = {"q": {"_id": key, "value": old}, "u": change, "upsert": old is None}
+        command = {"update": COLLECTION, "updates": [update], "writeConcern": self._write_concern.document}
+        with _unknown_effect():
+            reply = self._writes.database.command(command, session=self._session)
+        errors = [error for error in reply.get("writeErrors", ()) if error["code"] != _DUPLICATE_KEY]
+        if errors or "writeConcernError" in reply:
+            raise Indeterminate(str(errors or reply["writeConcernError"]))
+        return bool(reply["n"] == 1)
+
+    def begin(self) -> None:
+        self._session.start_transaction(ReadConcern("snapshot"), self._write_concern, ReadPreference.PRIMARY)
+
+    def commit(self) -> None:
+        """Commit, and retry as the documentation's "Transaction Error Handling" prescribes."""
+        deadline = time.monotonic() + COMMIT_SECONDS
+        while True:
+            try:
+                self._session.commit_transaction()
+                return
+            except PyMongoError as error:
+                if error.has_error_label("UnknownTransactionCommitResult"):
+                    if time.monotonic() < deadline:
+                        time.sleep(0.05)
+                        continue
+                # The driver runs the whole transaction again after this label, so it must have aborted.
+                elif error.has_error_label("TransientTransactionError"):
+                    raise Refused(_describe(error)) from error
+                raise Indeterminate(_describe(error)) from error
+
+    def rollback(self) -> None:
+        if self._session.in_transaction:
+            self._session.abort_transaction()
+
+    def close(self) -> None:
+        self._session.end_session()
+
+    def _update(self, key: str, change: Document) -> None:
+        with _no_effect() if self._session.in_transaction else _unknown_effect():
+            self._writes.update_one({"_id": key}, change, upsert=True, session=self._session)
+
+
+class Administrator:
+    """A client of the adapter, connected directly to one process."""
+
+    def __init__(self, address: str, port: int) -> None:
+        uri = f"mongodb://{address}:{port}/?directConnection=true&serverSelectionTimeoutMS=1000"
+        self._driver = _driver(f"{uri}&socketTimeoutMS=30000&readPreference=secondaryPreferred")
+
+    def run(self, database: str, command: Mapping[str, Any]) -> Any:
+        """Return the reply to a command. Both are in Extended JSON."""
+        with _unknown_effect():
+            reply = self._driver[database].command(json_util.loads(json.dumps(command)))
+        if "writeConcernError" in reply:
+            raise Indeterminate(reply["writeConcernError"]["errmsg"])
+        return json.loads(json_util.dumps(reply))
+
+    def documents(self) -> list[Document]:
+        with _no_effect():
+            return list(self._driver[DATABASE][COLLECTION].find())
+
+
+@cache
+def _driver(uri: str) -> MongoClient[Document]:
+    """Return the process's driver for a URI. Clients share it, because it has threads for each server."""
+    return MongoClient(uri, connectTimeoutMS=1000)
+
+
+def _describe(error: PyMongoError) -> str:
+    """Return the error without the full reply or the topology, which differ every time."""
+    text = re.split(r", (?:full error|Timeout):| \(configured timeouts", str(error))[0]
+    return f"{type(error).__name__}: {text}"
+
+
+@contextmanager
+def _no_effect() -> Iterator[None]:
+    """Translate the errors of a read, or of a statement in a transaction that will then not be committed."""
+    try:
+        yield
+    except PyMongoError as error:
+        raise Refused(_describe(error)) from error
+
+
+@contextmanager
+def _unknown_effect() -> Iterator[None]:
+    """Translate the errors of a write."""
+    try:
+        yield
+    except ServerSelectionTimeoutError as error:  # if a retry finds no server, the first error is raised
+        raise Refused(_describe(error)) from error
+    except PyMongoError as error:
+        raise Indeterminate(_describe(error)) from error

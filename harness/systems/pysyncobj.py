@@ -1,0 +1,270 @@
+"""PySyncObj, a Raft library for Python. Each node runs the key-value server in `pysyncobj_node`.
+
+`--agent` is a Python interpreter that has the library. Settings are arguments of `SyncObjConf`, with JSON
+values. Reads go through the log, unless `--reads=stale` serves them from the node's own state.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import subprocess
+import sys
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from splitbrain.harness.history import Versioned
+from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes
+from splitbrain.harness.systems.clients import Indeterminate, Refused
+from splitbrain.harness.systems.http import HttpClient
+from splitbrain.harness.systems.known import Known
+from splitbrain.harness.systems.search import SearchSpace, Setting
+from splitbrain.harness.systems.settings import CONVERGENCE_SECONDS, configurations
+from splitbrain.harness.worlds import Cluster
+
+PORT = 8080
+PROGRAM = Path(__file__).with_name("pysyncobj_node.py")
+"""Read as text, because the harness's own interpreter may lack the library."""
+
+RAFT = "PySyncObj's README: log replication by the Raft protocol"
+UNSYNCED = Exemption("power cut", "https://github.com/bakwc/PySyncObj/issues/84", recovers=False)
+"""The library never syncs its journal."""
+IN_MEMORY = Exemption("crash", "PySyncObj documentation, SyncObjConf.journalFile", recovers=False)
+
+_FILES = {"journalFile": "data/journal", "fullDumpFile": "data/dump"}
+_REQUIRED = {"autoTick": True, "dynamicMembershipChange": True}
+_DEFAULTS = {**_FILES, **_REQUIRED, "connectionRetryTime": 0.5}
+"""With the library's 5 s between connection attempts, a short run would mostly wait."""
+
+SEARCH_SPACE = SearchSpace(
+    settings=(
+        Setting("logCompactionMinEntries", ("5", "50")),
+        Setting("logCompactionMinTime", ("1", "3")),
+        Setting("logCompactionBatchSize", ("100",)),
+        Setting("appendEntriesUseBatch", ("false",)),
+        Setting("appendEntriesBatchSizeBytes", ("1000",)),
+        Setting("commandsWaitLeader", ("false",)),
+        Setting("leaderFallbackTimeout", ("2",)),
+        Setting("connectionRetryTime", ("0.1", "5")),
+        Setting("useFork", ("false",)),
+    ),
+    moments={"compaction": "writing a dump"},
+    events={
+        "a node wrote a dump": "writing a dump",
+        "a node loaded a dump": "loading a dump",
+        "a node was replaced": "joined as a new member",
+    },
+)
+
+
+class PySyncObj(System):
+    """One cluster, with a journal and a dump file on each node."""
+
+    name = "pysyncobj"
+    settings = None
+    packages = ("pysyncobj",)
+    operations = ("compaction",)
+    search_space = SEARCH_SPACE
+
+    def promises(self, options: Options) -> Mapping[str, Promise]:
+        ordered = Promise("All nodes apply the same committed commands in the same order", RAFT)
+        promised = dict.fromkeys(("register", "set", "append", "counter", "ids"), ordered)
+        if options.reads == "stale":
+            stale = Promise("A node's state is a prefix of the committed log", RAFT, "consistent-prefix")
+            promised["register"] = stale
+            promised |= dict.fromkeys(("set", "counter"), replace(stale, staleness=CONVERGENCE_SECONDS))
+        is_durable = all(_conf(one)[name] for one in configurations(options) for name in _FILES)
+        unless = (UNSYNCED if is_durable else IN_MEMORY,)
+        return {workload: replace(promise, unless=unless) for workload, promise in promised.items()}
+
+    def missing(self, options: Options) -> str | None:
+        return next(filter(None, map(_find_mistake, configurations(options))), None)
+
+    def files(self, record: str) -> Sequence[str]:
+        return ("journal",) if record == "log" else ("**",)
+
+    async def install(self, cluster: Cluster, options: Options, node: str) -> None:
+        await cluster.write(node, "node.py", PROGRAM.read_bytes())
+
+    async def start(self, cluster: Cluster, options: Options, node: str) -> None:
+        addresses = [cluster.address(one) for one in sorted(options.nodes, key=lambda one: one != node)]
+        python = options.agent or cluster.python(node)
+        await cluster.start(node, [*python, "node.py", "serve", json.dumps(_conf(options)), *addresses], {})
+
+    async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
+        async def not_ready(node: str) -> str:
+            return "" if (await _call(cluster, node, "status"))["leader"] else "it knows no leader"
+
+        await await_nodes(cluster, timeout, not_ready)
+
+    async def version(self, cluster: Cluster, options: Options) -> str:
+        return str((await _call(cluster, options.nodes[0], "status"))["version"])
+
+    async def leader(self, cluster: Cluster, options: Options) -> str | None:
+        statuses = await _call_all(cluster, options, "status", timeout=0.5)
+        votes = Counter(status["leader"] for status in statuses)
+        return next((one for one in options.nodes if 2 * votes[cluster.address(one)] > len(statuses)), None)
+
+    async def settled(self, cluster: Cluster, options: Options) -> bool:
+        """Return whether every node has caught up. Reads through the log wait for that by themselves."""
+        return options.reads != "stale" or await self.is_whole(cluster, options)
+
+    async def kv(self, cluster: Cluster, options: Options, node: str) -> Client:
+        return Client(HttpClient(cluster, node, PORT), is_stale=options.reads == "stale")
+
+    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+        await _call(cluster, node, "compact")
+
+    async def forget(self, cluster: Cluster, options: Options, node: str) -> None:
+        """Empty the node's disk. At its next start it has the others remove it and add it again."""
+        await cluster.write(node, "replaced", b"")
+        await cluster.wipe(node)
+
+    async def is_whole(self, cluster: Cluster, options: Options) -> bool:
+        size = len(options.nodes)
+        if len(await _call_all(cluster, options, "commit")) < size:
+            return False
+        return [one["members"] for one in await _call_all(cluster, options, "status")] == [size] * size
+
+    async def hand_over(self, cluster: Cluster, options: Options, node: str) -> bool:
+        leader = await self.leader(cluster, options)
+        if leader is not None and leader != node:
+            await _call(cluster, leader, "transfer", cluster.address(node))
+            await asyncio.sleep(0.3)  # the transfer is a request for an election
+        return await self.leader(cluster, options) == node
+
+    def replicas(self, options: Options) -> Sequence[str]:
+        return options.nodes
+
+    async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+        (values,) = await _call(cluster, node, "local", ["scan", "", None])
+        return {key: Versioned(value, 0) for key, value in values.items()}
+
+    def fault_seconds(self, options: Options) -> float:
+        return 3.0  # an election begins after at most 1.4 s
+
+    def recovery_bound(self, options: Options) -> float:
+        conf = _conf(options)
+        return 15.0 + float(conf.get("connectionTimeout", 3.5)) + float(conf["connectionRetryTime"])
+
+
+class Client:
+    """A workload's client of one node. Implements `KV`, `Counting`, `UniqueIds` and one-shot transactions."""
+
+    def __init__(self, http: HttpClient, is_stale: bool) -> None:
+        self._http = http
+        self._reads = "local" if is_stale else "commit"
+
+    async def read(self, key: str) -> Any:
+        return await self._step(self._reads, "r", key)
+
+    async def scan(self, prefix: str) -> dict[str, Any]:
+        return dict(await self._step(self._reads, "scan", prefix))
+
+    async def write(self, key: str, value: Any) -> None:
+        await self._step("commit", "w", key, value)
+
+    async def delete(self, key: str) -> None:
+        await self.write(key, None)
+
+    async def cas(self, key: str, old: Any, new: Any) -> bool:
+        return bool(await self._step("commit", "cas", key, [old, new]))
+
+    async def add(self, key: str, amount: int) -> None:
+        await self._step("commit", "add", key, amount)
+
+    async def count(self, key: str) -> int:
+        return await self.read(key) or 0
+
+    async def generate(self, name: str) -> Any:
+        return await self._step("commit", "add", name, 1)
+
+    async def perform(self, micros: list[list[Any]]) -> list[list[Any]]:
+        results = await _request(self._http, "commit", micros)
+        return [
+            [f, key, result if f == "r" else argument]
+            for (f, key, argument), result in zip(micros, results, strict=True)
+        ]
+
+    async def close(self) -> None:
+        await self._http.close()
+
+    async def _step(self, request: str, function: str, key: str, argument: Any = None) -> Any:
+        (result,) = await _request(self._http, request, [[function, key, argument]])
+        return result
+
+
+async def _request(http: HttpClient, name: str, arguments: Sequence[Any]) -> Any:
+    response = await http.request("POST", f"/{name}", json.dumps(arguments).encode())
+    if response.status != 200:
+        raise (Refused if response.status == 409 else Indeterminate)(response.text())
+    return json.loads(response.body)
+
+
+async def _call(cluster: Cluster, node: str, name: str, *arguments: Any, timeout: float = 5.0) -> Any:
+    """Send one request on a new connection. Raises Refused, Indeterminate or TimeoutError."""
+    http = HttpClient(cluster, node, PORT)
+    try:
+        async with asyncio.timeout(timeout):
+            return await _request(http, name, arguments)
+    finally:
+        await http.close()
+
+
+async def _call_all(cluster: Cluster, options: Options, name: str, timeout: float = 1.5) -> list[Any]:
+    """Send a request to every node, and return the results of those that succeed in time."""
+
+    async def call(node: str) -> list[Any]:
+        try:
+            return [await _call(cluster, node, name, timeout=timeout)]
+        except (Refused, Indeterminate, TimeoutError):
+            return []
+
+    return [result for results in await asyncio.gather(*map(call, options.nodes)) for result in results]
+
+
+def _conf(options: Options) -> dict[str, Any]:
+    """Return the arguments of `SyncObjConf`. A setting that is not JSON is a string."""
+    conf: dict[str, Any] = dict(_DEFAULTS)
+    for name, text in (options.extra or {}).items():
+        try:
+            conf[name] = json.loads({"True": "true", "False": "false", "None": "null"}.get(text, text))
+        except ValueError:
+            conf[name] = text
+    return conf
+
+
+def _find_mistake(options: Options) -> str | None:
+    """Return an error message if the agent lacks the library, or if a setting is wrong."""
+    conf = _conf(options)
+    for name, value in _REQUIRED.items():
+        if conf[name] != value:
+            return f"--setting={name}: the node program needs it to be true"
+    for name, path in _FILES.items():
+        if conf[name] not in (path, None):
+            return f"--setting={name}: the adapter chooses the path; null keeps the data in memory"
+    python = options.agent or [sys.executable]
+    # Standard input, because Python would find this adapter as `pysyncobj` next to the program's file.
+    command = [*python, "-", "check", json.dumps(conf)]
+    try:
+        done = subprocess.run(command, input=PROGRAM.read_text(), capture_output=True, text=True, check=False)
+    except OSError as error:
+        return f"--agent must be a Python interpreter: {error}"
+    if "No module named 'pysyncobj'" in done.stderr:
+        return f"the library pysyncobj is not installed: {python[0]} -m pip install pysyncobj"
+    if done.returncode:
+        return done.stderr.strip().rpartition("\n")[2] or f"{python[0]} exited with status {done.returncode}"
+    return None
+
+
+KNOWN = (
+    Known(
+        "Reads through the log are linearizable under partitions",
+        "--workload=register --nodes=3 --nemesis=partition --time-limit=15",
+        "valid",
+        RAFT,
+    ),
+)
