@@ -344,13 +344,16 @@ _ELSEWHERE = tuple(f"--{name}=" for name in _KEYS)
 
 
 def _check_nemesis(options: Options) -> None:
-    """Raise PlanError if no world and no system could run the nemesis."""
+    """Raise PlanError if no world could run the nemesis."""
     from splitbrain import nemesis
-    from splitbrain.harness.systems import ABILITIES
+    from splitbrain.harness.systems import ABILITIES, Operated
     from splitbrain.harness.worlds import CAPABILITIES
+    from splitbrain.nemesis.maintenance import OPERATION
 
+    system = registry.system(value(options, "system"))
+    operations = [OPERATION + name for name in system.operations] if isinstance(system, Operated) else []
     everything = frozenset(
-        [*CAPABILITIES, *ABILITIES, *(["upgrade"] if value(options, "upgrade-to") else [])]
+        [*CAPABILITIES, *ABILITIES, *operations, *(["upgrade"] if value(options, "upgrade-to") else [])]
     )
     timing = nemesis.Timing(10.0, 1.0, 1.0)
     try:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from splitbrain.harness.hunt.experience import Experience
 from splitbrain.harness.hunt.space import explore
 from splitbrain.harness.hunt.trials import draw
-from splitbrain.harness.night.plan import PlanError, options_of
+from splitbrain.harness.night.plan import PlanError, entry_of, options_of
 from splitbrain.harness.options import parsed, resolve, validate, value
 from splitbrain.harness.store.night import RunRecord, TrialRecord
 from splitbrain.harness.systems.memory import Memory
@@ -125,6 +125,11 @@ def test_a_hundred_trials_have_every_shape_of_fault():
     durations = [value(one, "fault-duration") / space.fault_seconds for one in options]
     assert min(durations) < 0.05 and max(durations) > 1
     assert max(value(one, "rate") for one in options) >= 400
+
+
+def test_a_draw_that_a_single_node_cannot_have_is_drawn_again():
+    words = [*SIMULATED, "--nodes=1", "--nemesis=maintenance:reload,membership:replace"]
+    assert entry_of(parsed(words), "set", 1).state == "skipped"
 
 
 def test_a_workload_that_keeps_failing_in_a_known_way_is_drawn_less():
