@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.impl.gossip import Gossip
-from splitbrain.impl.gossip.coordinates import Tuning, Vivaldi
+from splitbrain.impl.gossip.coordinates import Vivaldi, VivaldiConfig
 from splitbrain.impl.requests import DEFAULT, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent import Agent
 from splitbrain.impl.server.servers import ServerList
@@ -72,4 +72,4 @@ class OvershootsItsPlace(Gossip):
 
     def __init__(self, *given: Any) -> None:
         super().__init__(*given)
-        self._coordinates._vivaldi = Vivaldi(self._random, Tuning(force_share=4.0))
+        self._coordinates._vivaldi = Vivaldi(self._random, VivaldiConfig(force_share=4.0))

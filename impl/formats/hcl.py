@@ -47,7 +47,7 @@ def parse(text: str) -> dict[str, Any]:
     """Parse HCL or JSON into a dictionary. Raises HclError."""
     if text.lstrip().startswith("{"):
         return _parse_json(text)
-    return _Parser(text).document()
+    return _Parser(text).parse_document()
 
 
 def plain(value: Any) -> Any:
@@ -123,7 +123,7 @@ class _Scanner:
     def __init__(self, text: str) -> None:
         self._text = text
 
-    def error(self, position: int, why: str) -> HclError:
+    def make_error(self, position: int, why: str) -> HclError:
         line_start = self._text.rfind("\n", 0, position) + 1
         return HclError(self._text.count("\n", 0, position) + 1, position - line_start + 1, why)
 
@@ -159,12 +159,12 @@ class _Scanner:
                 return _Token("HEREDOC", text[start:end], start, value), end
             case "/":
                 terminated = text[start : start + 2] != "/*"
-                raise self.error(
+                raise self.make_error(
                     start, "expected '/' for comment" if terminated else "comment not terminated"
                 )
             case one if one in _PUNCTUATION:
                 return _Token(_PUNCTUATION[one], one, start), start + 1
-        raise self.error(start, "illegal char")
+        raise self.make_error(start, "illegal char")
 
     def _scan_number(self, found: re.Match[str]) -> _Token:
         text = found[0]
@@ -172,14 +172,16 @@ class _Scanner:
             return _Token("FLOAT", text, found.start(), float(text))
         digits = text.removeprefix("-")
         if len(digits) > 64:
-            raise self.error(found.start(), f"a number of {len(digits)} digits does not fit into 64 bits")
+            raise self.make_error(
+                found.start(), f"a number of {len(digits)} digits does not fit into 64 bits"
+            )
         base = 16 if digits[:2] in ("0x", "0X") else 8 if digits[:1] == "0" else 10
         try:
             value = int(text, base)
         except ValueError:
-            raise self.error(found.start(), "illegal octal number") from None
+            raise self.make_error(found.start(), "illegal octal number") from None
         if not -(2**63) <= value < 2**63:
-            raise self.error(found.start(), f"{text} does not fit into 64 bits")
+            raise self.make_error(found.start(), f"{text} does not fit into 64 bits")
         return _Token("NUMBER", text, found.start(), value)
 
     def _scan_string(self, start: int) -> tuple[str, int]:
@@ -194,7 +196,7 @@ class _Scanner:
             part = _PART.match(text, position)
             if part is None:
                 escape = text[position : position + 1] == "\\"
-                raise self.error(position, "illegal char escape" if escape else "literal not terminated")
+                raise self.make_error(position, "illegal char escape" if escape else "literal not terminated")
             parts.append(self._unescape(part))
             position = part.end()
         return b"".join(parts).decode(errors="replace"), position + 1
@@ -205,7 +207,7 @@ class _Scanner:
             depth += {"{": 1, "}": -1}.get(found[0], 0)
             if not depth:
                 return found.end()
-        raise self.error(start, "literal not terminated")
+        raise self.make_error(start, "literal not terminated")
 
     def _unescape(self, part: re.Match[str]) -> bytes:
         kind = part.lastgroup
@@ -220,14 +222,14 @@ class _Scanner:
                 return bytes((int(given, 8 if kind == "octal" else 16),))
         code = int(given, 16)
         if code > 0x10FFFF:
-            raise self.error(part.start(), "illegal char escape")
+            raise self.make_error(part.start(), "illegal char escape")
         return chr(code).encode(errors="replace")
 
     def _scan_heredoc(self, start: int) -> tuple[str, int]:
         begun = _HEREDOC.match(self._text, start)
         if begun is None:
             second = self._text[start + 1 : start + 2] == "<"
-            raise self.error(
+            raise self.make_error(
                 start,
                 "invalid characters in heredoc anchor"
                 if second
@@ -237,7 +239,7 @@ class _Scanner:
             self._text, begun.end()
         )
         if end is None:
-            raise self.error(start, "heredoc not terminated")
+            raise self.make_error(start, "heredoc not terminated")
         body, indentation = self._text[begun.end() : end.start()], end["indentation"]
         if not begun["indented"]:
             return body + indentation, end.end()
@@ -257,7 +259,7 @@ class _Parser:
         self._token = next(self._tokens)
         self._depth = 0
 
-    def document(self) -> dict[str, Any]:
+    def parse_document(self) -> dict[str, Any]:
         return self._parse_items("EOF")
 
     def _advance(self) -> _Token:
@@ -265,8 +267,8 @@ class _Parser:
         old, self._token = self._token, next(self._tokens)
         return old
 
-    def _error(self, why: str) -> HclError:
-        return self._scanner.error(self._token.start, why)
+    def _make_error(self, why: str) -> HclError:
+        return self._scanner.make_error(self._token.start, why)
 
     def _parse_items(self, end: str) -> dict[str, Any]:
         """Parse assignments and blocks until a token of kind `end`."""
@@ -286,7 +288,7 @@ class _Parser:
             try:
                 _merge_key(items, keys[0], value)
             except ValueError as error:
-                raise self._scanner.error(start, str(error)) from None
+                raise self._scanner.make_error(start, str(error)) from None
             if self._token.kind == "COMMA":
                 self._advance()
         return items
@@ -302,18 +304,18 @@ class _Parser:
             case "ASSIGN" if len(keys) == 1:
                 return keys
             case "ASSIGN" if keys:
-                raise self._error("nested object expected: LBRACE got: ASSIGN")
+                raise self._make_error("nested object expected: LBRACE got: ASSIGN")
             case "ASSIGN":
-                raise self._error("no object keys found!")
+                raise self._make_error("no object keys found!")
             case "EOF" | "RBRACE" if keys:
-                raise self._error(
+                raise self._make_error(
                     f"key '{' '.join(keys)}' expected start of object ('{{') or assignment ('=')"
                 )
             case "EOF":
-                raise self._error("object expected closing RBRACE got: EOF")
+                raise self._make_error("object expected closing RBRACE got: EOF")
             case "LBRACE":
-                raise self._error("expected: IDENT | STRING got: LBRACE")
-        raise self._error(f"expected: IDENT | STRING | ASSIGN | LBRACE got: {self._token.kind}")
+                raise self._make_error("expected: IDENT | STRING got: LBRACE")
+        raise self._make_error(f"expected: IDENT | STRING | ASSIGN | LBRACE got: {self._token.kind}")
 
     def _parse_value(self) -> Any:
         """Parse the value of an assignment, or an element of a list."""
@@ -324,7 +326,7 @@ class _Parser:
                 return Blocks([self._parse_object()])
             case "LBRACK":
                 return self._parse_list()
-        raise self._error(f"Unknown token: {self._token.kind} {self._token.text}")
+        raise self._make_error(f"Unknown token: {self._token.kind} {self._token.text}")
 
     def _parse_object(self) -> dict[str, Any]:
         self._descend()
@@ -341,14 +343,16 @@ class _Parser:
                 continue
             values.append(self._parse_object() if self._token.kind == "LBRACE" else self._parse_value())
             if self._token.kind not in ("COMMA", "RBRACK"):
-                raise self._error(f"error parsing list, expected comma or list end, got: {self._token.kind}")
+                raise self._make_error(
+                    f"error parsing list, expected comma or list end, got: {self._token.kind}"
+                )
         self._ascend()
         return values
 
     def _descend(self) -> None:
         self._depth += 1
         if self._depth > DEPTH_MAX:
-            raise self._error(TOO_DEEP)
+            raise self._make_error(TOO_DEEP)
         self._advance()
 
     def _ascend(self) -> None:

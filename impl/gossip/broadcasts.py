@@ -26,7 +26,7 @@ class _Broadcast:
     transmits: int
     on_done: Callable[[], None] | None
 
-    def key(self) -> tuple[int, int, int]:
+    def sort_key(self) -> tuple[int, int, int]:
         return (self.transmits, -len(self.data), -self.serial)
 
 
@@ -88,13 +88,13 @@ class TransmitQueue:
         return taken
 
     def _insert(self, broadcast: _Broadcast) -> None:
-        self._keys.add(broadcast.key())
+        self._keys.add(broadcast.sort_key())
         self._by_serial[broadcast.serial] = broadcast
         if broadcast.name:
             self._by_name[broadcast.name] = broadcast
 
     def _remove(self, broadcast: _Broadcast) -> None:
-        self._keys.remove(broadcast.key())
+        self._keys.remove(broadcast.sort_key())
         del self._by_serial[broadcast.serial]
         if broadcast.name:
             del self._by_name[broadcast.name]

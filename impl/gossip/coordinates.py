@@ -63,7 +63,7 @@ class Coordinate(msgspec.Struct, frozen=True, gc=False, rename="pascal"):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Tuning:
+class VivaldiConfig:
     """The parameters of the Vivaldi algorithm. The defaults are Serf's."""
 
     dimensions: int = 8
@@ -83,7 +83,7 @@ class Tuning:
 class Vivaldi:
     """The estimator of one agent's coordinate, updated with measured round-trip times."""
 
-    def __init__(self, random: random.Random, tuning: Tuning = Tuning()) -> None:
+    def __init__(self, random: random.Random, tuning: VivaldiConfig = VivaldiConfig()) -> None:
         if tuning.dimensions < 1:
             raise ValueError("a coordinate has at least one dimension")
         self.resets = 0
@@ -174,7 +174,7 @@ class Vivaldi:
                 return tuple([one / length for one in drawn])
 
 
-class Coordinates:
+class CoordinateCache:
     """An agent's own coordinate, and the coordinates that probed nodes reported in their acks."""
 
     def __init__(self, name: str, random: random.Random) -> None:

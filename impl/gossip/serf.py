@@ -32,7 +32,8 @@ from typing import Literal
 from . import formulas, queries, serf_messages, wire
 from .broadcasts import TransmitQueue
 from .config import Config
-from .coordinates import Coordinate, Coordinates
+from .coordinates import Coordinate, CoordinateCache
+from .copy_on_write import CopyOnWriteDict
 from .effects import (
     Address,
     Answers,
@@ -46,9 +47,8 @@ from .effects import (
     UserEvent,
 )
 from .errors import InvalidName, Malformed, TooLarge
-from .layered import CopyOnWriteDict
 from .memberlist import Memberlist
-from .serf_messages import EventMessage, Events, JoinIntent, LeaveIntent, UserState
+from .serf_messages import EventBucket, EventMessage, JoinIntent, LeaveIntent, UserState
 from .table import Node
 from .timers import Timer
 from .wire import ALIVE, LEFT, SUSPECT, Dead, Versions
@@ -148,12 +148,12 @@ class Gossip(Memberlist):
         self._buffered_intents: dict[str, _BufferedIntent] = {}
         self._intents_queue = TransmitQueue(_QUEUE_DEPTH_MAX)
         self._events_queue = TransmitQueue(_QUEUE_DEPTH_MAX)
-        self._events: list[Events | None] = [None] * config.event_buffer
+        self._events: list[EventBucket | None] = [None] * config.event_buffer
         self._event_time_min = 0
         self._recent_queries = queries.RecentQueries(config.event_buffer)
         self._open_queries: dict[int, _OpenQuery] = {}
         self._joins_pending = 0
-        self._coordinates = Coordinates(name, random)
+        self._coordinates = CoordinateCache(name, random)
         self._phase: _Phase = "member"
         self._leave_timer: Timer | None = None
         self._on_alive(self._me)
@@ -352,7 +352,7 @@ class Gossip(Memberlist):
         try:
             record.tags = serf_messages.decode_tags(node.meta)
         except Malformed as error:
-            self._warn(f"{node.name} has no tags: {error}")
+            self._warn(f"ignoring the malformed tags of {node.name}: {error}")
             record.tags = {}
 
     def _emit_change(self, change: Change, record: _MemberRecord) -> None:
@@ -533,7 +533,7 @@ class Gossip(Memberlist):
         try:
             self._coordinates.record_ack(name, round_trip_ns, payload)
         except (Malformed, ValueError) as error:
-            self._warn(f"the coordinate of {name} is no use: {error}")
+            self._warn(f"rejected the coordinate of {name}: {error}")
 
     # --- messages
 
@@ -642,10 +642,10 @@ class Gossip(Memberlist):
         slot = event.lamport_time % size
         seen = self._events[slot]
         if seen is None or seen.lamport_time != event.lamport_time:
-            seen = Events(event.lamport_time, ())
+            seen = EventBucket(event.lamport_time, ())
         if (event.name, event.payload) in seen.events:
             return False
-        self._events[slot] = Events(event.lamport_time, (*seen.events, (event.name, event.payload)))
+        self._events[slot] = EventBucket(event.lamport_time, (*seen.events, (event.name, event.payload)))
         self._effects.append(UserEvent(event.lamport_time, event.name, event.payload, event.coalesce))
         return True
 

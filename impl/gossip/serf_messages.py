@@ -62,7 +62,7 @@ class EventMessage:
 
 
 @dataclass(frozen=True, slots=True)
-class Events:
+class EventBucket:
     """The user events of one tick of the event clock, as name and payload."""
 
     lamport_time: int
@@ -78,7 +78,7 @@ class UserState:
     """For each member, the Lamport time of its latest intent."""
     left: tuple[str, ...]
     event_time: int
-    events: tuple[Events | None, ...]
+    events: tuple[EventBucket | None, ...]
     """The ring buffer of recent events, with None for empty slots."""
     query_time: int
 
@@ -191,19 +191,19 @@ def decode_tags(meta: bytes) -> dict[str, str]:
         raise Malformed("tags are not all UTF-8 strings") from None
 
 
-def _decode_event_buffer(values: list[object]) -> tuple[Events | None, ...]:
+def _decode_event_buffer(values: list[object]) -> tuple[EventBucket | None, ...]:
     if values.count(None) == len(values):  # Fast path: usually all 512 slots are empty.
         return (None,) * len(values)
     return tuple(None if value is None else _decode_events(value) for value in values)
 
 
-def _decode_events(value: object) -> Events:
+def _decode_events(value: object) -> EventBucket:
     fields = Fields("events", value)
     events = []
     for item in _read_list(fields, "Events"):
         event = Fields("event", item)
         events.append((event.text("Name"), event.octets("Payload", wire.PACKET_BYTES_MAX)))
-    return Events(_read_lamport_time(fields, "LTime"), tuple(events))
+    return EventBucket(_read_lamport_time(fields, "LTime"), tuple(events))
 
 
 def _read_lamport_time(fields: Fields, field: str) -> int:

@@ -20,8 +20,8 @@ import random
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
+from .copy_on_write import CopyOnWriteDict
 from .effects import Address
-from .layered import CopyOnWriteDict
 from .wire import DEAD, LEFT, NodeState, State, Versions, address_of
 
 

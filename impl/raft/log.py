@@ -81,7 +81,7 @@ class Log:
             )
         return tuple(self._entries[first - self.base_index - 1 : last - self.base_index])
 
-    def batch(self, first: int, entries_max: int, bytes_max: int) -> tuple[Entry, ...]:
+    def next_batch(self, first: int, entries_max: int, bytes_max: int) -> tuple[Entry, ...]:
         """Return as many entries from `first` on as the limits allow, but at least one.
 
         The last result is cached, because a leader requests the same batch for each follower in turn.

@@ -45,7 +45,7 @@ class Replication(Snapshots, ReadOnly, Transfer):
         """Send batches of entries to a follower, up to the limit of messages in flight."""
         log, config = self._log, self._config
         while progress.next_index <= log.last_index and len(progress.in_flight) < config.append_in_flight_max:
-            entries = log.batch(progress.next_index, config.append_entries_max, config.append_bytes_max)
+            entries = log.next_batch(progress.next_index, config.append_entries_max, config.append_bytes_max)
             self._send_entries(progress, entries)
             progress.record_sent(entries[-1].index)
 

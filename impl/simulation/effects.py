@@ -92,7 +92,7 @@ class EffectReporter:
     def _observe_requests(self, agent: Agent) -> None:
         request = agent.request
 
-        async def observed(asked: Request[Any], options: Options = DEFAULT) -> Reply[Any]:
+        async def observed_request(asked: Request[Any], options: Options = DEFAULT) -> Reply[Any]:
             if isinstance(asked, Fire):
                 self._ledger.note_request(asked.event)
             elif isinstance(asked, sessions.Renew):
@@ -102,16 +102,16 @@ class EffectReporter:
                 self._ledger.note_request(encode_command(asked))
             return await request(asked, options)
 
-        agent.request = observed  # type: ignore[method-assign,assignment]
+        agent.request = observed_request  # type: ignore[method-assign,assignment]
 
     def _observe_events(self, agent: Agent, node: str) -> None:
         hear = agent.events.hear
 
-        def observed(told: gossip.UserEvent) -> None:
-            self._ledger.note_effect(told.payload, "delivery", f"{node} delivered the event")
-            hear(told)
+        def observed_hear(event: gossip.UserEvent) -> None:
+            self._ledger.note_effect(event.payload, "delivery", f"{node} delivered the event")
+            hear(event)
 
-        agent.events.hear = observed  # type: ignore[method-assign]
+        agent.events.hear = observed_hear  # type: ignore[method-assign]
 
     def _observe_services(self, agent: Agent, node: str) -> None:
         local, ledger = agent.local, self._ledger

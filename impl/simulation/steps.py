@@ -62,9 +62,9 @@ class StepRecorder:
 
     def export(self) -> Sequence[Step]:
         """Return the steps in time order, with ids and addresses replaced by node names."""
-        named = ("to", "vote", "leader", "member")
+        node_keys = ("to", "vote", "leader", "member")
         steps = [
-            {key: self._nodes.get(value, value) if key in named else value for key, value in step.items()}
+            {key: self._nodes.get(value, value) if key in node_keys else value for key, value in step.items()}
             for step in self._steps
         ]
         if self._count > len(steps):
@@ -191,25 +191,25 @@ class StepRecorder:
                     self._in_flight[core._me.address, effect.to].append((effect.data, step))
 
     def _describe_gossip_message(self, message: wire.PacketMessage) -> str:
-        def named(name: str) -> str:
+        def node_name(name: str) -> str:
             return self._nodes.get(name, name)
 
         match message:
             case wire.Ping():
                 return "Are you there?"
             case wire.IndirectPing():
-                return f"{named(message.node)} does not answer me: does it answer you?"
+                return f"{node_name(message.node)} does not answer me: does it answer you?"
             case wire.Ack():
                 return "Yes."
             case wire.Nack():
                 return "It does not answer me either."
             case wire.Suspect():
-                return f"{named(message.accuser)} suspects {named(message.node)}."
+                return f"{node_name(message.accuser)} suspects {node_name(message.node)}."
             case wire.Alive():
-                return f"{named(message.node)} is alive (incarnation {message.incarnation})."
+                return f"{node_name(message.node)} is alive (incarnation {message.incarnation})."
             case wire.Dead():
                 left = message.accuser == message.node
-                return f"{named(message.node)} {'has left' if left else 'is dead'}."
+                return f"{node_name(message.node)} {'has left' if left else 'is dead'}."
             case wire.User():
                 return ""
             case _:

@@ -116,6 +116,7 @@ MOVED = {
     "impl.features.catalog.shown": "impl.features.catalog.responses",
     "impl.features.wholeness": "impl.features.integrity",
     "impl.gossip.invariants": "impl.simulation.gossip.invariants",
+    "impl.gossip.layered": "impl.gossip.copy_on_write",
     "impl.gossip.testing": "impl.simulation.gossip.pool",
     "impl.guests": "impl.net.connection_limit",
     "impl.hcl": "impl.formats.hcl",

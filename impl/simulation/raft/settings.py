@@ -127,10 +127,10 @@ def draw_swarm_setting(random: Random, focus: Focus | None = None) -> Setting:
         """Return one of `values` at random, or 0. With `common`, 0 is less likely."""
         return random.choice(values) if random.random() < (0.8 if common else 0.25) else 0
 
-    def interval(*milliseconds: int, common: bool = False) -> int:
+    def draw_interval_ns(*milliseconds: int, common: bool = False) -> int:
         return int(draw_rate(*milliseconds, common=common)) * MILLISECOND_NS
 
-    def power_cuts(record: RecordKind, common: bool) -> list[PowerCut]:
+    def draw_power_cuts(record: RecordKind, common: bool) -> list[PowerCut]:
         often = 0.02 if record == "entries" else 0.3
         return [
             PowerCut(record, "written", draw_rate(often / 10, often / 3, often, common=common)),
@@ -144,21 +144,21 @@ def draw_swarm_setting(random: Random, focus: Focus | None = None) -> Setting:
         delay_ns_max=random.choice((2, 2, 10, 25)) * MILLISECOND_NS,
         late=draw_rate(0.02, 0.1, common=votes or snapshots),
         sync_ns_max=random.choice((1, 1, 5, 25)) * MILLISECOND_NS,
-        apply_ns_max=interval(1, 20, 100),
+        apply_ns_max=draw_interval_ns(1, 20, 100),
         partitions=int(draw_rate(2, 4, 8, common=leases or logs or members)),
-        crash_interval_ns=interval(3000, 1000, 300, common=votes),
-        leader_life_ns_max=interval(500, 150, 30, common=logs or votes or members),
+        crash_interval_ns=draw_interval_ns(3000, 1000, 300, common=votes),
+        leader_life_ns_max=draw_interval_ns(500, 150, 30, common=logs or votes or members),
         power_cuts=(
-            *power_cuts("vote", votes),
-            *power_cuts("term", common=False),
-            *power_cuts("entries", logs),
-            *power_cuts("snapshot", snapshots),
+            *draw_power_cuts("vote", votes),
+            *draw_power_cuts("term", common=False),
+            *draw_power_cuts("entries", logs),
+            *draw_power_cuts("snapshot", snapshots),
         ),
-        pause_interval_ns=interval(1500, 500, 250, common=leases),
-        membership_interval_ns=interval(300, 100, 20, common=members),
+        pause_interval_ns=draw_interval_ns(1500, 500, 250, common=leases),
+        membership_interval_ns=draw_interval_ns(300, 100, 20, common=members),
         membership_at_election=draw_rate(0.1, 0.3, 1.0, common=members),
-        transfer_interval_ns=interval(700, 200, common=members),
-        snapshot_interval_ns=interval(100, 20, 5, common=snapshots),
+        transfer_interval_ns=draw_interval_ns(700, 200, common=members),
+        snapshot_interval_ns=draw_interval_ns(100, 20, 5, common=snapshots),
         clock_ppm_max=random.choice((CLOCK_PPM_MAX,) if leases else (0, 1000, CLOCK_PPM_MAX)),
     )
     config = replace(

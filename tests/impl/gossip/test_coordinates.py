@@ -14,7 +14,7 @@ import pytest
 
 from splitbrain.impl.gossip import LAN
 from splitbrain.impl.gossip.config import MILLISECOND, SECOND
-from splitbrain.impl.gossip.coordinates import Coordinate, Coordinates, Tuning, Vivaldi
+from splitbrain.impl.gossip.coordinates import Coordinate, CoordinateCache, Vivaldi, VivaldiConfig
 from splitbrain.impl.gossip.errors import Malformed
 from splitbrain.impl.simulation.gossip.pool import Pool
 
@@ -26,7 +26,7 @@ SEED = 20
 
 
 def vivaldi(number: int = 0, **tuning: int) -> Vivaldi:
-    return Vivaldi(random.Random(f"{SEED}/{number}"), Tuning(**tuning))
+    return Vivaldi(random.Random(f"{SEED}/{number}"), VivaldiConfig(**tuning))
 
 
 def at(*vector: float, height: float = 0.0, adjustment: float = 0.0, error: float = 1.5) -> Coordinate:
@@ -228,7 +228,7 @@ def test_a_network_does_not_drift_away() -> None:
 
 def test_an_ack_tells_a_coordinate_as_serf_writes_it() -> None:
     """Read by the real one in test_real_serf.py."""
-    payload = Coordinates("a", random.Random(1)).payload()
+    payload = CoordinateCache("a", random.Random(1)).payload()
     vector = b"\xa3Vec\x98" + 8 * (b"\xcb" + bytes(8))
     assert payload.startswith(b"\x01\x84" + vector + b"\xa5Error\xcb")
 
@@ -244,7 +244,7 @@ def test_an_ack_tells_a_coordinate_as_serf_writes_it() -> None:
 )
 def test_what_is_no_coordinate_in_an_ack_is_malformed(payload: bytes, why: str) -> None:
     with pytest.raises(Malformed, match=why):
-        Coordinates("a", random.Random(1)).record_ack("b", MILLISECOND, payload)
+        CoordinateCache("a", random.Random(1)).record_ack("b", MILLISECOND, payload)
 
 
 def test_a_pool_learns_its_distances_by_its_probes_and_forgets_who_is_gone() -> None:

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from splitbrain.impl.gossip import Malformed, StreamReader, serf_messages, stream, wire
-from splitbrain.impl.gossip.serf_messages import EventMessage, Events, JoinIntent, LeaveIntent, UserState
+from splitbrain.impl.gossip.serf_messages import EventBucket, EventMessage, JoinIntent, LeaveIntent, UserState
 
 u32 = st.integers(0, 0xFFFF_FFFF)
 u16 = st.integers(0, 0xFFFF)
@@ -242,7 +242,7 @@ def test_serf_messages_are_read_as_they_were_written(message: serf_messages.Mess
         st.lists(
             st.none()
             | st.builds(
-                Events,
+                EventBucket,
                 u64,
                 st.lists(st.tuples(st.text(max_size=9), st.binary(max_size=9)), max_size=3).map(tuple),
             ),
