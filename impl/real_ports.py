@@ -314,7 +314,7 @@ def _remove_unused_socket(path: str) -> None:
     """Remove a stale unix socket that has no listener. Raises FileExistsError if `path` is not a socket."""
     with contextlib.suppress(FileNotFoundError):
         if not stat.S_ISSOCK(os.stat(path).st_mode):
-            raise FileExistsError(errno.EEXIST, "there is a file already that is no socket", path)
+            raise FileExistsError(errno.EEXIST, "the file exists and is not a socket", path)
         with socket.socket(socket.AF_UNIX) as probe:
             try:
                 probe.connect(path)

@@ -141,7 +141,7 @@ def _require_string(value: Any, key: str) -> str:
         return value
     if isinstance(value, int) and not isinstance(value, bool):
         return str(value)
-    raise _parse_error(f"{key}: expected a text")
+    raise _parse_error(f"{key}: expected a string")
 
 
 def _parse_access(level: str) -> Access | None:

@@ -77,7 +77,7 @@ def _merge_key(into: dict[str, Any], key: str, value: Any) -> None:
     if old is value:
         return
     if isinstance(old, list) is not isinstance(value, list):
-        raise ValueError(f"{key!r} is written again, and means something else")
+        raise ValueError(f"{key!r} is repeated with a different type")
     if isinstance(old, list):
         old.extend(value)
     else:

@@ -44,7 +44,7 @@ def encode_request(key: bytes) -> bytes:
 def decode_request(payload: bytes) -> bytes:
     """Return the key in a keyring query's payload. Raises Malformed."""
     if payload[:1] != _REQUEST:
-        raise Malformed("a query about keys without one")
+        raise Malformed("the payload is not a key request")
     return Fields("key request", wire.unpack(payload[1:])).octets("Key", wire.PACKET_BYTES_MAX)
 
 
@@ -61,7 +61,7 @@ def encode_report(report: KeyReport) -> bytes:
 def decode_report(payload: bytes) -> KeyReport:
     """Decode the response to a keyring query. Raises Malformed."""
     if payload[:1] != _RESPONSE:
-        raise Malformed("it says nothing of keys")
+        raise Malformed("the payload is not a key response")
     fields = Fields("key response", wire.unpack(payload[1:]))
     keys = fields.raw("Keys") or []
     if not isinstance(keys, list) or not all(isinstance(key, bytes) and key.isascii() for key in keys):

@@ -329,7 +329,7 @@ class Memberlist(Swim):
                 old = self._is_stale_update(message.node, message)
                 rejected = {} if old else self._find_rejected_members([(message.node, message.meta)])
                 if message.node != self.name and message.node in rejected:
-                    self._warn(f"ignoring what is said of {message.node}: {rejected[message.node]}")
+                    self._warn(f"ignoring an alive message for {message.node}: {rejected[message.node]}")
                     self._retire_replaced_member(message)
                 else:
                     self._handle_alive(message)
@@ -504,7 +504,7 @@ class Memberlist(Swim):
 
     def _on_push_pull_reply(self, address: Address, message: wire.StreamMessage) -> str:
         if isinstance(message, wire.ErrorReply):
-            return f"the other side says: {message.text}"
+            return f"remote error: {message.text}"
         if not isinstance(message, PushPull):
             return f"{type(message).__name__} instead of a push/pull"
         return self._merge_remote_state(message, address)
@@ -537,7 +537,7 @@ class Memberlist(Swim):
                 return next(iter(rejected.values()))
             for node in alive:
                 if node.name in rejected:
-                    self._warn(f"ignoring what {source[0]} says of {node.name}: {rejected[node.name]}")
+                    self._warn(f"ignoring member {node.name} from {source[0]}: {rejected[node.name]}")
                     self._retire_replaced_member(node)
             nodes = [node for node in nodes if node.name not in rejected]
         self._merge(nodes)

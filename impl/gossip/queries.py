@@ -146,7 +146,7 @@ def _passes_filter(encoded: bytes, name: str, tags: Mapping[str, str]) -> bool:
             return pattern(fields.text("Expr"))(tags.get(fields.text("Tag"), ""))
         except ValueError as error:
             raise Malformed(f"the filter of a query: {error}") from None
-    raise Malformed(f"a filter of kind {encoded[0]}")
+    raise Malformed(f"invalid query filter of type {encoded[0]}")
 
 
 class RecentQueries:

@@ -195,7 +195,7 @@ class Swim:
         highest = max(node.incarnation, 0) + INCARNATION_STEP_MAX
         if update.incarnation <= highest:
             return update
-        self._warn(f"{update.node} at incarnation {update.incarnation}: {node.incarnation} is known")
+        self._warn(f"{update.node} jumped from incarnation {node.incarnation} to {update.incarnation}")
         return replace(update, incarnation=highest)
 
     def _handle_suspect(self, update: Suspect) -> None:

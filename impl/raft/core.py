@@ -113,7 +113,7 @@ class Raft(Elections, Heartbeats, Reconfiguration):
         if message.target != self.id:
             raise MisdirectedMessage(f"{type(message).__name__} for {message.target} came to {self.id}")
         if message.term // ERA != self.term // ERA and not self._can_cross_eras(message):
-            raise OtherEra(f"{message.source} has term {message.term}, and {self.id} {self.term}")
+            raise OtherEra(f"{message.source} has term {message.term}, but {self.id} has {self.term}")
         self._now_ns = now_ns
         if message.term > self.term and not self._handle_higher_term(message):
             return

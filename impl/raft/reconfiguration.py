@@ -25,7 +25,7 @@ class Reconfiguration(Replication):
         """
         if self._log.last_index:
             raise ConfigurationChangeRefused(
-                f"server {self.id} is of a cluster already: term {self.term}, log up to {self.last_index}"
+                f"server {self.id} is already in a cluster: term {self.term}, log up to {self.last_index}"
             )
         if not configuration.voters:
             raise ConfigurationChangeRefused("a cluster needs a voter")

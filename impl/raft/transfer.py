@@ -25,7 +25,11 @@ class Transfer(Terms):
         self._check_may_propose()
         choice = [progress for progress in self._voting_progress if target in (None, progress.id)]
         if not choice:
-            raise TransferRefused(f"{target or 'nobody'} is another voter of this cluster")
+            raise TransferRefused(
+                f"{target} is not another voter of this cluster"
+                if target
+                else "this cluster has no other voter"
+            )
         best = max(choice, key=lambda progress: (self._is_alive(progress), progress.match_index))
         self.transfer_target = best.id
         self._transfer_deadline_ns = now_ns + self._config.election_timeout_ns

@@ -241,7 +241,7 @@ def _read_chunks(
     kinds: dict[str, Any] = {schema.name: types.GenericAlias(list, schema.row) for schema in schemas}
     for table in header.tables:
         if table.name not in kinds:
-            raise GarbledSnapshot(f"it has {table.name}, of which this program knows nothing: {USE_NEWER}")
+            raise GarbledSnapshot(f"it has the unknown table {table.name}: {USE_NEWER}")
         yield Chunk(table.name, table.index, [], 0)
         decoder = msgspec.msgpack.Decoder(kinds[table.name])
         missing = table.rows
@@ -258,7 +258,7 @@ def _read_chunks(
                 raise GarbledSnapshot(f"it holds more than its {table.rows} {table.name}")
             yield Chunk(table.name, table.index, rows, len(message))
     if next(messages, None) is not None:
-        raise GarbledSnapshot("something follows the last table")
+        raise GarbledSnapshot("data follows the last table")
 
 
 def _add_length_prefix(message: bytes) -> bytes:

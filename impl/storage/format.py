@@ -157,7 +157,7 @@ def decode_segment(file: str, data: bytes, header: SegmentHeader, newest: bool) 
         try:
             batches.append((offset, msgspec.msgpack.decode(payload, type=Batch)))
         except msgspec.MsgspecError as error:
-            raise Corrupt(file, offset, f"batch {due} makes no sense: {error}") from None
+            raise Corrupt(file, offset, f"batch {due} cannot be decoded: {error}") from None
         offset = end
         due += 1
     return Segment(batches, due, offset, None)
@@ -187,7 +187,7 @@ def decode_snapshot(file: str, content: bytes) -> Snapshot:
             content[SNAPSHOT_HEADER_BYTES:data_offset], type=SnapshotDescription
         )
     except msgspec.MsgspecError as error:
-        raise Corrupt(file, SNAPSHOT_HEADER_BYTES, f"the description makes no sense: {error}") from None
+        raise Corrupt(file, SNAPSHOT_HEADER_BYTES, f"the description cannot be decoded: {error}") from None
     return Snapshot(description.index, description.term, description.configuration, content[data_offset:])
 
 

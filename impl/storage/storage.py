@@ -208,11 +208,11 @@ class Storage:
         if not entries:
             return
         if self._is_discarding_log:
-            raise ValueError("no entry can be appended while the log is being given up for a snapshot")
+            raise ValueError("no entry can be appended while the log is being replaced by a snapshot")
         if not self._snapshot_index < entries[0].index <= self._terms.last_index + 1:
             raise ValueError(
-                f"entry {entries[0].index} is neither behind the snapshot, which ends at "
-                f"{self._snapshot_index}, nor fits the log, which ends at {self._terms.last_index}"
+                f"entry {entries[0].index} must come after the snapshot, which ends at "
+                f"{self._snapshot_index}, and leave no gap in the log, which ends at {self._terms.last_index}"
             )
         for before, after in itertools.pairwise(entries):
             if after.index != before.index + 1:
@@ -227,5 +227,5 @@ class Storage:
             self._failure = DiskFailed(file, error.errno, error.strerror or str(error))
             raise self._failure from error
         except BaseException:
-            self._failure = DiskFailed(file, None, "abandoned half-way")
+            self._failure = DiskFailed(file, None, "the write was interrupted")
             raise

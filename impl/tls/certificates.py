@@ -91,9 +91,9 @@ def _load_authority(
     except (ValueError, TypeError) as error:
         raise NoAuthority(f"it cannot be read: {error}") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey):
-        raise NoAuthority("its key is neither RSA nor of an elliptic curve")
+        raise NoAuthority("its key is neither an RSA nor an elliptic-curve key")
     if key.public_key() != certificate.public_key():
-        raise NoAuthority("the key is not the certificate's")
+        raise NoAuthority("the key does not match the certificate")
     return certificate, key
 
 

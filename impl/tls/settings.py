@@ -198,7 +198,7 @@ def _file_error(key: str, files: str, error: OSError) -> BrokenTls:
     why = (
         (error.reason or "").lower().replace("_", " ") if isinstance(error, ssl.SSLError) else error.strerror
     )
-    return BrokenTls(f"{key}: {files}: {why or 'no certificate, or no key of it'}")
+    return BrokenTls(f"{key}: {files}: {why or 'no certificate, or no matching key'}")
 
 
 def _refuse_passphrase() -> str:

@@ -53,7 +53,7 @@ def test_text_means_what_it_means_to_consul(text: str, value: dict[str, Any]) ->
         ('a = "\\q"', "At 1:6: illegal char escape"),
         ("a = <<EOF\nb", "At 1:5: heredoc not terminated"),
         ("a = 08", "At 1:5: illegal octal number"),
-        ("a = 1\na {}", "At 2:1: 'a' is written again, and means something else"),
+        ("a = 1\na {}", "At 2:1: 'a' is repeated with a different type"),
         ('{"a": 1,\n "b" 2}', "At 2:6: Expecting ':' delimiter"),
     ],
 )

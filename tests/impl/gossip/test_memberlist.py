@@ -25,7 +25,7 @@ from splitbrain.impl.gossip import (
     wire,
 )
 from splitbrain.impl.gossip.config import MILLISECOND, SECOND
-from splitbrain.impl.gossip.coordinates import Coordinates
+from splitbrain.impl.gossip.coordinates import CoordinateCache
 from splitbrain.impl.gossip.wire import Ack, Alive, IndirectPing, Nack, Ping, PushPull, Suspect
 
 NAMES = "bcdef"
@@ -172,7 +172,7 @@ def test_a_round_trip_is_measured_only_where_no_helper_can_have_been_on_the_way(
     play = Play("bcde")
     _, ping = play.until_ping()
     play.run(waited_ns)
-    payload = Coordinates("other", random.Random(5)).payload()
+    payload = CoordinateCache("other", random.Random(5)).payload()
     play.receive(Ack(ping.sequence, payload), source=ping.node)
     assert (play.core.coordinate_of(ping.node) is not None) == counts
     assert (play.core.coordinate.distance_to(play.core.coordinate) > 0.001) == counts
@@ -410,7 +410,7 @@ def test_the_other_sides_refusal_is_passed_on() -> None:
     play.run(60 * SECOND, until=lambda: bool(play.streams), answer=NAMES)
     play.core.stream_reply(play.streams[0].token, wire.ErrorReply("too old"), play.now_ns)
     play.collect()
-    assert "the other side says: too old" in play.warnings()
+    assert "remote error: too old" in play.warnings()
 
 
 def test_a_push_pull_is_answered_with_what_we_knew_before_it() -> None:

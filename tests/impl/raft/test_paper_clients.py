@@ -337,5 +337,12 @@ def test_without_a_target_the_most_up_to_date_voter_is_chosen() -> None:
 def test_only_another_voter_can_be_a_target(target: str) -> None:
     raft = make_follower(configuration=make_configuration("1", "2", "3", nonvoters=("4",)))
     now_ns = established(raft)
-    with pytest.raises(TransferRefused, match=f"^{target} "):
+    with pytest.raises(TransferRefused, match=f"^{target} is not another voter"):
         raft.transfer_leadership(target, now_ns)
+
+
+def test_the_only_voter_cannot_transfer_leadership() -> None:
+    raft = make_follower(configuration=make_configuration("1", nonvoters=("2",)))
+    now_ns = make_leader(raft)
+    with pytest.raises(TransferRefused, match="this cluster has no other voter"):
+        raft.transfer_leadership(None, now_ns)

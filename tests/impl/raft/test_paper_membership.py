@@ -246,7 +246,7 @@ def test_who_has_voted_before_it_was_bootstrapped_has_the_same_first_entry_and_k
 
 
 def test_a_server_with_a_past_cannot_be_bootstrapped() -> None:
-    with pytest.raises(ConfigurationChangeRefused, match="of a cluster already: term 3, log up to 1"):
+    with pytest.raises(ConfigurationChangeRefused, match="already in a cluster: term 3, log up to 1"):
         make_follower(term=3, log=(1,)).bootstrap(make_configuration("1"))
     with pytest.raises(ConfigurationChangeRefused, match="needs a voter"):
         make_follower(term=0).bootstrap(Configuration())

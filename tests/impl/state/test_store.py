@@ -78,5 +78,5 @@ def test_a_snapshot_with_a_table_of_a_later_version_is_refused() -> None:
     later = StateMachine((ROWS,), (type("Nothing", (msgspec.Struct,), {}, tag="nothing"),))
     later.store[ROWS].put(1, Row("a"))
     state = states.empty()
-    with pytest.raises(GarbledSnapshot, match="it has rows, of which this program knows nothing"):
+    with pytest.raises(GarbledSnapshot, match="it has the unknown table rows"):
         state.restore(later.snapshot())

@@ -200,7 +200,7 @@ def test_a_cancelled_sync_ends_the_use_of_the_store(new_disk: NewDisk) -> None:
         sync.cancel()
         with pytest.raises(asyncio.CancelledError):
             await sync
-        with pytest.raises(DiskFailed, match="abandoned half-way"):
+        with pytest.raises(DiskFailed, match="the write was interrupted"):
             await storage.sync()
 
     asyncio.run(scenario())
@@ -382,7 +382,7 @@ def test_a_snapshot_without_its_log_and_a_log_without_its_snapshot_are_refused(
 def test_appends_that_do_not_fit_the_log_are_refused(new_disk: NewDisk) -> None:
     async def scenario() -> None:
         storage, _ = await Storage.open(new_disk())
-        with pytest.raises(ValueError, match="nor fits the log, which ends at 0"):
+        with pytest.raises(ValueError, match="no gap in the log, which ends at 0"):
             storage.append(None, entries(2, 2))
         with pytest.raises(ValueError, match="entry 3 comes after entry 1"):
             storage.append(None, entries(1, 1) + entries(3, 3))
