@@ -107,9 +107,9 @@ class EffectReporter:
     def _observe_events(self, agent: Agent, node: str) -> None:
         hear = agent.events.hear
 
-        def observed_hear(event: gossip.UserEvent) -> None:
-            self._ledger.note_effect(event.payload, "delivery", f"{node} delivered the event")
-            hear(event)
+        def observed_hear(told: gossip.UserEvent) -> None:
+            self._ledger.note_effect(told.payload, "delivery", f"{node} delivered the event")
+            hear(told)
 
         agent.events.hear = observed_hear  # type: ignore[method-assign]
 
