@@ -40,7 +40,7 @@ class Acknowledgements:
     """Collects the responses to pipelined publishes, each of which has a tag."""
 
     def __init__(self) -> None:
-        self.pending: dict[Hashable, Any] = {}
+        self.pending: dict[Any, Any] = {}
         """The messages without a response, by tag."""
         self._acknowledged: list[Record] = []
         self._awaited: set[Hashable] = set()

@@ -1,75 +1,106 @@
-"""RabbitMQ: queues on all nodes of a cluster, either quorum queues or classic ones with mirrors.
+"""RabbitMQ: quorum queues, streams and classic mirrored queues in a cluster of brokers.
 
 Needs Debian's rabbitmq-server (3.10) or a newer one, and the library pika. Version 4 has no mirrors. The
 promises follow https://www.rabbitmq.com/docs/quorum-queues and https://www.rabbitmq.com/docs/3.13/ha.
 
-Mirrored queues have a mirror take over that is not synchronised, where there is no other: by default they
-would answer nobody any more after a partition that RabbitMQ has healed itself, and what was lost could not be
-told.
+A mirror that is not synchronised may take over here. By default the queue would stay down after a partition,
+and a loss could not be observed.
+
+The adapter calls the broker's Erlang functions, because each CLI command would boot a virtual machine.
 """
 
 from __future__ import annotations
 
 import asyncio
-import json
+import itertools
 import re
-import time
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
-from typing import Any
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
 
-from splitbrain.harness.systems import Options, Promise, System, await_nodes
-from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
+from splitbrain.harness.systems import Exemption, Options, Promise, System, await_nodes, rabbitmq_settings
+from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.systems.known import Known, lacking
-from splitbrain.harness.systems.settings import find_fixed
+from splitbrain.harness.systems.rabbitmq_client import connect
+from splitbrain.harness.systems.rabbitmq_log import LOG
+from splitbrain.harness.systems.rabbitmq_settings import parse_release, queue_arguments, setting, uses_khepri
 from splitbrain.harness.worlds import Cluster, SetupError
 
+if TYPE_CHECKING:
+    from splitbrain.harness.history import Versioned
+
 SERVER = "/usr/lib/rabbitmq/bin/rabbitmq-server"
-"""Debian's `rabbitmq-server` in PATH starts the one node that the machine has."""
+"""Debian's `rabbitmq-server` in PATH starts only the machine's own node."""
 COOKIE = "splitbrain"
-PORT = 5672
-PATIENCE_SECONDS = 2.0
-"""For an element; the library itself would wait for ever."""
 START_SECONDS = 180.0
-"""Three virtual machines that load a broker each take half a minute of two processors."""
+"""A boot takes seconds of processor time, so it is slow on a busy machine."""
 
 START = """rm -f erl_crash.dump
+export ERL_CRASH_DUMP="$PWD/erl_crash.dump"
+[ -x "${1%/*}/erl" ] && PATH="${1%/*}:$PATH"
 "$@"
 status=$?
 grep -qs '^Slogan.*application_start_failure' erl_crash.dump && exec "$@"
 exit $status"""
-"""A failed boot is retried once: 3.10 has a race on busy machines (`ensure_working_fhc`). The server's script
-may exit with 0 then, so the crash dump decides."""
+"""Prefers the Erlang beside the server. A failed boot is retried once: 3.10 has a race on busy machines
+(`ensure_working_fhc`). The server's script may exit with 0 then, so the crash dump decides."""
 
-SETTINGS: Mapping[str, tuple[str, ...]] = {
-    "queue": ("quorum", "classic-mirrored"),
-    "partitions": ("pause_minority", "autoheal"),
-}
-"""Each with its default first. `partitions` is RabbitMQ's `cluster_partition_handling`; its own default is
-"ignore", which has operators end a partition by hand."""
+_SMALL_MACHINE = "+S 1:1 +SDcpu 1:1 +SDio 2 +sbwt none +stbt u +P 65536 +Q 4096"
+"""One scheduler that neither spins nor binds itself to a processor, and small tables."""
+_LIST_APPLICATION = 'ls -d "$(dirname "$(readlink -f "$(command -v "$1")")")"/../plugins/rabbit-[0-9]*'
 
-CONFIGURATION = """loopback_users = none
-cluster_formation.peer_discovery_backend = classic_config
-{members}
-cluster_partition_handling = {partitions}
-net_ticktime = 5
+_WITH_QUEUES = """Queues = [Q || Name <- [<<"queue">>, <<"log">>],
+    {ok, Q} <- [rabbit_amqqueue:lookup(rabbit_misc:r(<<"/">>, queue, Name))]],
+Quorum = [Q || Q <- Queues, amqqueue:get_type(Q) == rabbit_quorum_queue],
 """
-"""A node that has been silent for `net_ticktime` is taken for dead; by default for a minute."""
-
-LEADER = """case rabbit_amqqueue:lookup(rabbit_misc:r(<<"/">>, queue, <<"queue">>)) of
-    {ok, Q} -> case amqqueue:get_pid(Q) of {_, Node} -> Node; Pid when is_pid(Pid) -> node(Pid) end;
-    _ -> none
-end."""
+LEADER = (
+    _WITH_QUEUES
+    + """Size = fun(Q) -> case amqqueue:get_pid(Q) of
+    {Name, _} -> case catch ra_counters:counters({Name, node()}, [last_index]) of
+        #{last_index := Index} -> Index; _ -> 0 end;
+    _ -> 10 end end,
+{_, _, Used} = lists:max([{Size(Q), amqqueue:get_name(Q), Q} || Q <- Queues]),
+case amqqueue:get_pid(Used) of {_, Node} -> Node; Pid when is_pid(Pid) -> node(Pid) end."""
+)
+"""The leader of the queue in use: that with the longest Raft log. Other queues count as 10 entries."""
 SETTLED = """{length(rabbit_nodes:all_running()),
     try rabbit_node_monitor:partitions() catch error:undef -> [] end}."""
 """Version 4.3 removed Mnesia, and with it the list of partitions."""
-QUORUM = {"x-queue-type": "quorum", "x-delivery-limit": 1_000_000}
-"""By default version 4 drops a message after 20 failed deliveries, which would look like a loss."""
 MIRRORS = """rabbit_policy:set(<<"/">>, <<"mirrors">>, <<".*">>,
     [{<<"ha-mode">>, <<"all">>}, {<<"ha-sync-mode">>, <<"automatic">>},
      {<<"ha-promote-on-shutdown">>, <<"always">>}],
     0, <<"queues">>, <<"splitbrain">>)."""
+_COPY = (
+    _WITH_QUEUES
+    + """[begin
+    {Name, _} = Leader = amqqueue:get_pid(Q),
+    {ok, Members, _} = ra:members(Leader),
+    Replica = case lists:member({Name, node()}, Members) of true -> {Name, node()}; false -> Leader end,
+    {ok, {_, #{num_messages := Count}}, _} = ra:local_query(Replica, fun rabbit_fifo:overview/1),
+    {Name, Count}
+end || Q <- Quorum]."""
+)
+"""The messages in each quorum queue. On a node without a replica the leader's stands in."""
 
+_OPERATIONS = {
+    "leader-transfer": "[rabbit_quorum_queue:transfer_leadership(Q, node()) || Q <- Quorum]",
+    "rebalance": '{ok, _} = rabbit_amqqueue:rebalance(quorum, <<".*">>, <<".*">>)',
+    "shrink-and-grow": """[_ | _] = global:trans({splitbrain, self()}, fun() -> [begin
+        {resource, Host, queue, Name} = amqqueue:get_name(Q),
+        {ok, Members, _} = ra:members(amqqueue:get_pid(Q)),
+        [ok = rabbit_quorum_queue:delete_member(Host, Name, node()) || length(Members) > 2],
+        ok = rabbit_quorum_queue:add_member(Host, Name, node(), 5000)
+    end || Q <- Quorum] end, [node() | nodes()], 0)""",
+    "maintenance-mode": """try rabbit_maintenance:drain(), timer:sleep(500)
+    after rabbit_maintenance:revive() end""",
+    "log-rollover": 'rabbit_quorum_queue:reclaim_memory(<<"/">>, <<"probe">>)',
+}
+"""What `rabbitmq-queues` and `rabbitmq-upgrade` do, as Erlang expressions for the node."""
+_OPERATION_SECONDS = 10
+
+_CALLS = itertools.count()
+
+_QUORUM_QUEUES = "RabbitMQ documentation, Quorum Queues"
+_STREAMS = "RabbitMQ documentation, Streams: Data Safety"
 
 KNOWN = (
     Known(
@@ -91,39 +122,40 @@ KNOWN = (
 
 
 class RabbitMQ(System):
-    """A cluster of brokers."""
+    """A cluster of brokers. `rabbitmq_settings` lists the settings."""
 
     name = "rabbitmq"
-    settings = tuple(SETTINGS)
+    settings = None
+    search_space = rabbitmq_settings.SEARCH_SPACE
+    operations = tuple(_OPERATIONS)
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        if _setting(options, "queue") == "quorum":
-            said = "A confirmed message is with a majority, and is delivered at least once"
-            return {"queue": Promise(said, "RabbitMQ documentation, Quorum Queues", "at-least-once")}
-        said = "A confirmed message is with all mirrors, and is delivered at least once"
-        source = "RabbitMQ documentation, Classic Queue Mirroring"
-        # A failover to an unsynchronised mirror loses messages, and so does the recovery from a partition.
-        return {"queue": Promise(said, source, "at-least-once", given=len(options.nodes) == 1)}
+        replicated = "A confirmed message is with a majority, and is delivered at least once"
+        is_kept = rabbitmq_settings.are_messages_kept(options)
+        queue = Promise(replicated, _QUORUM_QUEUES, "at-least-once", given=is_kept)
+        log = Promise(replicated, _QUORUM_QUEUES, "at-least-once,consumed", given=is_kept)
+        if setting(options, "log") == "stream":  # which leaves it to the kernel when to sync
+            log = Promise(replicated, _STREAMS, "at-least-once", unless=(Exemption("power cut", _STREAMS),))
+        if setting(options, "queue") == "classic-mirrored":
+            mirrored = "A confirmed message is with all mirrors, and is delivered at least once"
+            source = "RabbitMQ documentation, Classic Queue Mirroring"
+            # A failover to an unsynchronised mirror loses messages, and so does healing a partition.
+            return {"queue": Promise(mirrored, source, "at-least-once", given=len(options.nodes) == 1)}
+        return {"queue": queue, "stream": log}
 
     def missing(self, options: Options) -> str | None:
-        for name, values in SETTINGS.items():
-            if _setting(options, name) not in values:
-                return f"{name}={_setting(options, name)}: there are {', '.join(values)}"
         programs = {(options.agent or [SERVER])[0]: "rabbitmq-server", "erl_call": "erlang-base"}
-        return find_fixed(options, SETTINGS) or lacking(programs, {"pika": "pika"})
-
-    async def install(self, cluster: Cluster, options: Options, node: str) -> None:
-        members = "\n".join(
-            f"cluster_formation.classic_config.nodes.{number} = {_name(cluster, one)}"
-            for number, one in enumerate(options.nodes, 1)
-        )
-        partitions = _setting(options, "partitions")
-        text = CONFIGURATION.format(members=members, partitions=partitions)
-        await cluster.write(node, "rabbitmq.conf", text.encode())
-        await cluster.write(node, "enabled_plugins", b"[].")
+        return rabbitmq_settings.find_mistake(options) or lacking(programs, {"pika": "pika"})
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        home = cluster.home(node)
+        home, program = cluster.home(node), options.agent or [SERVER]
+        listed = await cluster.run(node, ["sh", "-c", _LIST_APPLICATION, "sh", program[-1]])
+        version = listed.stdout.decode().rpartition("/rabbit-")[2]
+        members = [_name(cluster, one) for one in options.nodes]
+        await cluster.write(
+            node, "rabbitmq.conf", rabbitmq_settings.render(options, members, version).encode()
+        )
+        await cluster.write(node, "enabled_plugins", b"[].")
         environment = {
             "HOME": home,
             "RABBITMQ_NODENAME": _name(cluster, node),
@@ -133,129 +165,100 @@ class RabbitMQ(System):
             "RABBITMQ_MNESIA_BASE": f"{home}/data",
             "RABBITMQ_LOGS": "-",
             "RABBITMQ_LOG_BASE": home,
-            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": f"-setcookie {COOKIE} +sbwt none",
+            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": f"-setcookie {COOKIE} {_SMALL_MACHINE}",
         }
-        await cluster.start(node, ["sh", "-c", START, "sh", *(options.agent or [SERVER])], environment)
+        if uses_khepri(options, version) and parse_release(version) == (4, 1):
+            environment["RABBITMQ_FEATURE_FLAGS"] = "+khepri_db"  # spares the migration that 4.0 needs
+        await cluster.start(node, ["sh", "-c", START, "sh", *program], environment)
 
     async def form(self, cluster: Cluster, options: Options) -> None:
-        async def not_ready(node: str) -> str:
-            return "" if await self.settled(cluster, options) else "not all nodes are in one cluster"
+        first = options.nodes[0]
 
-        await await_nodes(cluster, START_SECONDS, not_ready, poll=1.0)
-        if unsupported := find_unsupported(options, await self.version(cluster, options)):
+        async def not_ready(node: str) -> str:
+            await (await self.kv(cluster, options, node)).close()  # a broker listens once it has booted
+            return "" if await _has_settled(cluster, options, node) else "not all nodes are in one cluster"
+
+        await await_nodes(cluster, START_SECONDS, not_ready, poll=0.3)
+        version = await self.version(cluster, options)
+        if unsupported := rabbitmq_settings.find_unsupported(options, version):
             raise SetupError(unsupported)
-        kind = _setting(options, "queue")
+        if uses_khepri(options, version):
+            await _set_up(cluster, first, "rabbit_feature_flags:enable(khepri_db).", "Khepri is not enabled")
+        elif await _evaluate(cluster, first, "rabbit_khepri:is_enabled().") == "{ok, true}":
+            raise SetupError(f"RabbitMQ {version} uses Khepri: leave out --setting=partitions")
+        kind = setting(options, "queue")
         if kind == "classic-mirrored":
-            said = await _evaluate(cluster, options.nodes[0], MIRRORS)
-            if said != "{ok, ok}":
-                raise SetupError(f"the queues get no mirrors: {said}")
-        client = await self.kv(cluster, options, options.nodes[0])
-        await client.declare(QUORUM if kind == "quorum" else {})
-        await client.close()
+            await _set_up(cluster, first, MIRRORS, "the queues get no mirrors")
+        try:
+            client = await self.kv(cluster, options, first)
+            await client.declare(queue_arguments(options, kind))
+            if kind == "quorum":
+                await client.declare(queue_arguments(options, setting(options, "log")), [LOG])
+            await client.close()
+        except (Refused, Indeterminate) as error:
+            raise SetupError(f"the queues cannot be declared: {error}") from error
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
-        """Whether every node sees all others, and has got over whatever had cut them off."""
-        told = await asyncio.gather(*(_evaluate(cluster, node, SETTLED) for node in options.nodes))
-        return all(one == f"{{ok, {{{len(options.nodes)}, []}}}}" for one in told)
+        """Return whether every node sees all others, and has recovered from all partitions."""
+        return all(await asyncio.gather(*(_has_settled(cluster, options, node) for node in options.nodes)))
 
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
-        """The node that has the queue's leader, or its master, as most have it."""
+        """Return the node that most brokers name as the leader or master of the queue in use."""
         running = [node for node in options.nodes if cluster.running(node)]
-        told = await asyncio.gather(*(_evaluate(cluster, node, LEADER) for node in running))
+        responses = await asyncio.gather(*(_evaluate(cluster, node, LEADER) for node in running))
         node_of = {f"{{ok, '{_name(cluster, node)}'}}": node for node in options.nodes}
-        leaders = [node_of[one] for one in told if one in node_of]
+        leaders = [node_of[one] for one in responses if one in node_of]
         return max(leaders, key=leaders.count) if leaders else None
 
     async def version(self, cluster: Cluster, options: Options) -> str:
-        said = await _evaluate(cluster, options.nodes[0], "rabbit_misc:version().")
-        return said.removeprefix('{ok, "').removesuffix('"}')
+        response = await _evaluate(cluster, options.nodes[0], "rabbit_misc:version().", _OPERATION_SECONDS)
+        return response.removeprefix('{ok, "').removesuffix('"}')
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
-        return await cluster.client(RabbitClient, cluster.address(node))
+        return await cluster.client(connect, cluster.address(node), setting(options, "log") == "stream")
 
     def fault_seconds(self, options: Options) -> float:
-        return 15.0  # who is cut off is missed after 4 to 7 s, and another one leads soon after
+        return 15.0  # a broker that is cut off is missed after at most 7 s, and an election follows
 
     def recovery_bound(self, options: Options) -> float:
-        return 60.0  # a node that was killed takes half a minute to start
+        return 60.0  # a killed broker can take half a minute to boot
+
+    async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
+        expression = f"{_WITH_QUEUES}{_OPERATIONS[operation]}, ok."
+        if (response := await _evaluate(cluster, node, expression, _OPERATION_SECONDS)) != "{ok, ok}":
+            raise Indeterminate(f"{operation}: {response[:200] or 'no response'}")
+
+    def replicas(self, options: Options) -> Sequence[str]:
+        return options.nodes
+
+    async def copy(self, cluster: Cluster, options: Options, node: str) -> Mapping[str, Versioned]:
+        """Return the number of messages in the node's replica of each quorum queue."""
+        from splitbrain.harness.history import Versioned
+
+        response = await _evaluate(cluster, node, _COPY, _OPERATION_SECONDS)
+        if not response.startswith("{ok, ["):
+            raise Refused(response[:200] or "no response")
+        counts = re.findall(r"%2F_(\w+)', (\d+)", response)
+        return {queue: Versioned(f"{count} messages", 0) for queue, count in counts}
 
 
-def _setting(options: Options, name: str) -> str:
-    return (options.extra or {}).get(name, SETTINGS[name][0])
+async def _has_settled(cluster: Cluster, options: Options, node: str) -> bool:
+    return await _evaluate(cluster, node, SETTLED) == f"{{ok, {{{len(options.nodes)}, []}}}}"
 
 
-def find_unsupported(options: Options, version: str) -> str | None:
-    """Return an error message if this version of RabbitMQ lacks or ignores one of the settings."""
-    release = tuple(map(int, re.findall(r"\d+", version)[:2])) if version[:1].isdigit() else ()
-    if release >= (4, 0) and _setting(options, "queue") == "classic-mirrored":
-        return f"RabbitMQ {version} has no mirrored queues: use --setting=queue=quorum, or version 3"
-    if release >= (4, 3) and "partitions" in (options.extra or {}):
-        return f"RabbitMQ {version} ignores cluster_partition_handling: leave out --setting=partitions"
-    return None
+async def _set_up(cluster: Cluster, node: str, expression: str, failure: str) -> None:
+    if (response := await _evaluate(cluster, node, expression, 60)) != "{ok, ok}":
+        raise SetupError(f"{failure}: {response or 'no response'}")
 
 
 def _name(cluster: Cluster, node: str) -> str:
-    """The node's, as Erlang has it."""
+    """Return the node's Erlang name."""
     return f"rabbit@{cluster.address(node)}"
 
 
-async def _evaluate(cluster: Cluster, node: str, expression: str) -> str:
-    """What the node says to an Erlang expression: "{ok, ...}", or why it does not answer."""
-    ask = 'echo "$1" | timeout 1 erl_call -c "$2" -name "$3" -e 2>&1'
-    words = ["sh", "-c", ask, "sh", expression, COOKIE, _name(cluster, node)]
-    return " ".join((await cluster.run(node, words)).stdout.decode().split())
-
-
-class RabbitClient:
-    """One connection to one broker, and one channel."""
-
-    def __init__(self, address: str) -> None:
-        import pika
-
-        where = pika.ConnectionParameters(address, PORT, heartbeat=0, socket_timeout=2, connection_attempts=1)
-        with outcomes(Refused):
-            self._connection = pika.BlockingConnection(where)
-            self._channel = self._connection.channel()
-            self._channel.confirm_delivery()
-        self._lasting = pika.BasicProperties(delivery_mode=2)
-
-    def declare(self, arguments: dict[str, Any]) -> None:
-        """Make the workload's queues."""
-        with outcomes(Indeterminate):
-            for queue in ("queue", "probe"):
-                self._channel.queue_declare(queue, durable=True, arguments=arguments)
-
-    def enqueue(self, queue: str, element: Any) -> None:
-        with outcomes(Indeterminate):
-            self._channel.basic_publish(
-                "", queue, json.dumps(element).encode(), self._lasting, mandatory=True
-            )
-
-    def dequeue(self, queue: str) -> Any:
-        asked = time.monotonic()
-        with outcomes(Disconnected):  # nothing is taken before it is acknowledged
-            got, _, element = self._channel.basic_get(queue)
-        if time.monotonic() - asked > PATIENCE_SECONDS:
-            raise Disconnected("the answer came so late that nobody may wait for it: the element stays")
-        if got is None or element is None:
-            return None
-        with outcomes(Indeterminate):
-            self._channel.basic_ack(got.delivery_tag or 0)
-        return json.loads(element)
-
-    def close(self) -> None:
-        with suppress(Exception):  # it was broken already
-            self._connection.close()
-
-
-@contextmanager
-def outcomes(otherwise: type[Exception]) -> Iterator[None]:
-    """What the library raises, as what has become of the operation; `otherwise` if a connection was lost."""
-    from pika.exceptions import AMQPError, UnroutableError
-
-    try:
-        yield
-    except UnroutableError as error:  # it came back, as there is no such queue
-        raise Refused(str(error)) from error
-    except (AMQPError, OSError) as error:
-        raise otherwise(str(error) or type(error).__name__) from error
+async def _evaluate(cluster: Cluster, node: str, expression: str, seconds: int = 1) -> str:
+    """Evaluate an Erlang expression on the node. Returns "{ok, ...}", an error, or "" after a timeout."""
+    call = 'echo "$1" | timeout "$2" erl_call -c "$3" -name "$4" -h "$5" -e 2>&1'
+    caller = f"c{next(_CALLS)}"  # a node rejects a second caller of one name
+    words = ["sh", "-c", call, "sh", expression, str(seconds), COOKIE, _name(cluster, node), caller]
+    return " ".join((await cluster.run(node, words, seconds + 10)).stdout.decode().split())

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 import subprocess
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
-from splitbrain.harness.systems.rabbitmq import SETTLED, START, RabbitMQ, find_unsupported, outcomes
+from splitbrain.harness.systems.rabbitmq import SETTLED, START, RabbitMQ
+from splitbrain.harness.systems.rabbitmq_client import outcomes
+from splitbrain.harness.systems.rabbitmq_log import _Channel
+from splitbrain.harness.systems.rabbitmq_settings import find_unsupported, queue_arguments, render
 
 NODES = ("n1", "n2", "n3")
 
@@ -75,3 +81,42 @@ def test_a_broker_without_a_list_of_partitions_settles(tmp_path: Path) -> None:
     (tmp_path / "rabbit_nodes.erl").write_text(module)
     program = f'compile:file(rabbit_nodes), io:format("~p", [{SETTLED.removesuffix(".")}]), halt().'
     assert subprocess.check_output(["erl", "-noshell", "-eval", program], cwd=tmp_path) == b"{3,[]}"
+
+
+def test_a_setting_goes_to_the_configuration_or_to_the_queue():
+    extra = {"net_ticktime": "9", "x-quorum-initial-group-size": "5", "log": "stream"}
+    options = Options(NODES, servers=3, extra=extra)
+    text = render(options, ["rabbit@a"], "4.2.5")
+    assert text.count("net_ticktime") == 1 and text.endswith("net_ticktime = 9\n")
+    assert queue_arguments(options, "quorum")["x-quorum-initial-group-size"] == 5
+
+
+def test_weaker_settings_weaken_the_promises():
+    def promise(**extra):
+        return RabbitMQ().promises(Options(NODES, servers=3, extra=extra))["stream"]
+
+    assert promise().is_unconditional
+    assert not promise(**{"x-max-length": "5"}).given
+    assert [one.after for one in promise(log="stream").unless] == ["power cut"]
+
+
+def test_a_multiple_confirm_skips_rejected_messages_and_covers_earlier_publishes():
+    spec = pytest.importorskip("pika.spec")
+
+    async def publish():
+        channel = _Channel(None)
+        channel.channel = Mock()
+        assert await channel.publish(["a", "b", "c", "d"], 0) == []
+        channel._on_confirm(SimpleNamespace(method=spec.Basic.Nack(2)))
+        channel._on_confirm(SimpleNamespace(method=spec.Basic.Ack(3, multiple=True)))
+        return await channel.publish([], 60)
+
+    assert asyncio.run(publish()) == [(None, "a"), (None, "c")]
+
+
+def test_the_erlang_beside_the_server_is_preferred(tmp_path):
+    for name, text in (("erl", "echo beside"), ("rabbitmq-server", "erl")):
+        (tmp_path / name).write_text(f"#!/bin/sh\n{text}\n")
+        (tmp_path / name).chmod(0o755)
+    command = ["sh", "-c", START, "sh", str(tmp_path / "rabbitmq-server")]
+    assert subprocess.check_output(command, cwd=tmp_path) == b"beside\n"

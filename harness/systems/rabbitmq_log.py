@@ -1,0 +1,185 @@
+"""The quorum queue or stream of the workload `stream`, over pika's asynchronous connections.
+
+Publishes have a connection of their own, which stays open while confirms are outstanding. Probes and reads
+use a second one, because the broker stops reading from a connection that it throttles.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import uuid
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from splitbrain.harness.systems.clients import Disconnected, Indeterminate, Refused
+from splitbrain.harness.systems.publishing import Acknowledgements, Record
+
+LOG = "log"
+
+_PROBE_SECONDS = 0.8
+"""The harness replaces a client whose operation is overdue, and a probe must not cost the publisher that."""
+_READ_SECONDS = 2.0
+_PREFETCH = 2000
+
+
+class Log:
+    """One client's use of the log. `is_stream`: whether it is a stream, which keeps consumed messages."""
+
+    def __init__(self, parameters: Any, is_stream: bool) -> None:
+        self._parameters = parameters
+        self._is_stream = is_stream
+        self._publisher = _Channel(parameters)
+        self._reader = _Channel(parameters)
+        self._is_consuming = False
+        self._records: list[Record] = []
+        self._marker = ""
+        """The message at which the current read ends."""
+        self._has_ended = asyncio.Event()
+
+    async def publish(self, messages: Sequence[Any], wait: float) -> Sequence[Record]:
+        try:
+            await self._publisher.open()
+        except Indeterminate as error:
+            raise Disconnected(str(error)) from error
+        return await self._publisher.publish(messages, wait)
+
+    async def exists(self, seconds: float = _PROBE_SECONDS) -> bool:
+        try:
+            async with asyncio.timeout(seconds):
+                await self._reader.open()
+                await self._reader.call(partial(self._reader.channel.queue_declare, LOG, passive=True))
+        except (Indeterminate, TimeoutError) as error:
+            self._replace_reader()
+            if "NOT_FOUND - no queue" in str(error):  # a queue that is down is NOT_FOUND in other words
+                return False
+            raise Indeterminate(str(error) or f"no response within {seconds:g} s") from error
+        return True
+
+    async def read(self, *, restart: bool) -> tuple[Sequence[Record], bool] | None:
+        if restart:
+            if self._is_stream:
+                self._replace_reader()
+            if not self._is_consuming and not await self._exists_for_read():
+                return None
+            self._marker = f"marker-{uuid.uuid4()}"
+            self._has_ended.clear()
+            await self._reader.open()
+            if not await self._reader.publish([{"marker": self._marker}], _READ_SECONDS / 2):
+                raise Refused("the marker for the end of the read was not confirmed")
+            self._consume()
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._has_ended.wait(), _READ_SECONDS / 2)
+        records, self._records = self._records, []
+        if not records and not self._has_ended.is_set():
+            await self._reader.open()  # raises if the connection is lost
+        return records, self._has_ended.is_set()
+
+    def close(self) -> None:
+        self._publisher.close()
+        self._reader.close()
+
+    async def _exists_for_read(self) -> bool:
+        try:
+            return await self.exists(_READ_SECONDS)
+        except Indeterminate as error:  # nothing has been consumed
+            raise Refused(str(error)) from error
+
+    def _consume(self) -> None:
+        if not self._is_consuming:
+            self._is_consuming = True
+            self._reader.channel.basic_qos(prefetch_count=_PREFETCH)
+            arguments = {"x-stream-offset": "first"} if self._is_stream else None
+            self._reader.channel.basic_consume(LOG, self._receive, arguments=arguments)
+
+    def _receive(self, channel: Any, delivery: Any, properties: Any, body: bytes) -> None:
+        if channel is not self._reader.channel or not channel.is_open:
+            return
+        message = json.loads(body)
+        if not isinstance(message, dict):
+            offset = int(properties.headers["x-stream-offset"]) if self._is_stream else None
+            self._records.append((offset, message))
+        elif message["marker"] == self._marker:
+            self._has_ended.set()
+        if delivery.delivery_tag % (_PREFETCH // 4) == 0:
+            channel.basic_ack(delivery.delivery_tag, multiple=True)
+
+    def _replace_reader(self) -> None:
+        self._reader.close()
+        self._reader, self._is_consuming, self._records = _Channel(self._parameters), False, []
+
+
+class _Channel:
+    """A connection with one channel in confirm mode. Its methods raise Indeterminate once it has closed."""
+
+    def __init__(self, parameters: Any) -> None:
+        self.channel: Any = None
+        self._parameters = parameters
+        self._connection: Any = None
+        self._error: str | None = None
+        self._response: asyncio.Future[Any] | None = None
+        self._confirms = Acknowledgements()
+        self._sent = 0
+
+    async def open(self) -> None:
+        """Connect, unless that has been done."""
+        from pika.adapters.asyncio_connection import AsyncioConnection
+
+        def connect(callback: Callable[[Any], None]) -> None:
+            self._connection = AsyncioConnection(self._parameters, callback, self._on_close, self._on_close)
+
+        if self._error is not None:
+            raise Indeterminate(self._error)
+        if self._connection is None:
+            await self.call(connect)
+            self.channel = await self.call(lambda callback: self._connection.channel(None, callback))
+            self.channel.add_on_close_callback(self._on_close)
+            self.channel.add_on_return_callback(lambda *_: self._on_close(None, "a message was returned"))
+            await self.call(partial(self.channel.confirm_delivery, self._on_confirm))
+
+    async def call(self, method: Callable[..., Any]) -> Any:
+        """Call a method of pika that takes a `callback`, and return the callback's argument."""
+        from pika.exceptions import AMQPError
+
+        response = self._response = asyncio.get_running_loop().create_future()
+        try:
+            method(callback=lambda result: response.done() or response.set_result(result))
+        except AMQPError as error:
+            self._on_close(None, error)
+        return await response
+
+    async def publish(self, messages: Sequence[Any], wait: float) -> Sequence[Record]:
+        from pika import BasicProperties
+        from pika.exceptions import AMQPError
+
+        persistent = BasicProperties(delivery_mode=2)
+        try:
+            for message in messages:
+                self._sent += 1
+                self._confirms.expect(self._sent, message)
+                self.channel.basic_publish("", LOG, json.dumps(message).encode(), persistent, mandatory=True)
+        except AMQPError as error:
+            self._on_close(None, error)
+        return await self._confirms.collect(wait)
+
+    def close(self) -> None:
+        if self._connection is not None and not (self._connection.is_closing or self._connection.is_closed):
+            self._connection.close()
+
+    def _on_confirm(self, frame: Any) -> None:
+        last = frame.method.delivery_tag
+        tags = [tag for tag in self._confirms.pending if tag <= last] if frame.method.multiple else [last]
+        if frame.method.NAME == "Basic.Ack":
+            for tag in tags:
+                self._confirms.acknowledge(tag)
+        else:
+            self._confirms.reject(tags)
+
+    def _on_close(self, _: Any, reason: object) -> None:
+        """Give up the outstanding confirms. A returned message is confirmed too, but is in no queue."""
+        self._error = self._error or str(reason) or type(reason).__name__
+        self._confirms.reject(list(self._confirms.pending))
+        if self._response is not None and not self._response.done():
+            self._response.set_exception(Indeterminate(self._error))
