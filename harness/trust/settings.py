@@ -24,9 +24,14 @@ def is_harmless(system: System, name: str, value: str) -> bool:
     """Return whether a file may give the system this setting without being trusted.
 
     A setting that the adapter declares may be a word or a quantity. If the adapter passes on any name, as
-    etcd's does, the setting must be a quantity or a JSON object of quantities. The adapter's own knobs are
-    always allowed.
+    etcd's does, the setting must be a quantity or a JSON object of quantities. The adapter's own knobs, the
+    values of its search space, and those in its attribute `choices` (values by name) are always allowed.
     """
+    drawn = getattr(getattr(system, "search_space", None), "settings", ())
+    if value in getattr(system, "choices", {}).get(name, ()) or any(
+        name in (one.name, *one.aliases) and value in one.values for one in drawn
+    ):
+        return True
     if system.settings is None:
         is_plain = all(
             _NAME.fullmatch(key) and not _RISKY.search(key) and _QUANTITY.fullmatch(text)

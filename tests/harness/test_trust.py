@@ -288,7 +288,9 @@ def test_only_the_user_chooses_the_ssh_world():
     [
         ("proconsul", {"performance": '{"raft_multiplier": 5}', "gossip_lan": '{"probe_interval": "1s"}'}),
         ("etcd", {"snapshot-count": "50", "pre-vote": "false"}),
-        ("postgres", {"isolation": "read-committed"}),
+        ("postgres", {"isolation": "read-committed", "fsync": "off", "wal_buffers": "32kB"}),
+        ("patroni", {"synchronous_mode": "strict", "isolation": "read-committed"}),
+        ("mongodb", {"read_concern": "majority", "shards": "2"}),
         ("maelstrom", {"convergence": "1.5"}),
         *(("proconsul", registry.system("proconsul").knobs(Random(seed))) for seed in range(1000, 1006)),
     ],
