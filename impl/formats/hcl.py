@@ -61,7 +61,7 @@ def plain(value: Any) -> Any:
 
 
 def is_too_deep(value: Any) -> bool:
-    """Whether objects and lists are nested more than DEPTH_MAX deep in a parsed document."""
+    """Return whether objects and lists are nested more than DEPTH_MAX deep in a parsed document."""
     level = [value]
     for _ in range(DEPTH_MAX + 1):
         inner = (one for outer in level for one in (outer.values() if isinstance(outer, dict) else outer))

@@ -26,13 +26,13 @@ Does not verify
 Use
 ---
     invariants = GossipInvariants()
-    core = invariants.watching(Gossip)(name, address, tags, config, random, now_ns)
+    core = invariants.instrument(Gossip)(name, address, tags, config, random, now_ns)
 
 The class that `instrument` returns reports its state at every `take`. To report manually instead:
 
-    invariants.record_start(core)               an agent started or restarted
-    invariants.observe(core, effects)      its core handled an input and returned these effects
-    invariants.check_all_members(core)                 optional, at any time: check its whole member list
+    invariants.record_start(core)                 an agent started or restarted
+    invariants.observe(core, effects)             its core handled an input and returned these effects
+    invariants.check_all_members(core)            optional, at any time: check its whole member list
 
 Each call may raise PropertyViolated, which names the invariant, the observer and the member. A shell might
 catch that exception with its other errors, so the first one is also stored in `violation`.

@@ -195,8 +195,8 @@ class Cluster:
             (server.id, server.life, server.applied_index, server.machine.digest())
             for server in self.servers.values()
         ]
-        told = (self.now_ns, self._serial, self.committed, sorted(self.invariants.leaders.items()), states)
-        return zlib.crc32(repr((told, self._network.random(), self._disks.random())).encode())
+        summary = (self.now_ns, self._serial, self.committed, sorted(self.invariants.leaders.items()), states)
+        return zlib.crc32(repr((summary, self._network.random(), self._disks.random())).encode())
 
     # ---- Time
 

@@ -32,23 +32,23 @@ Does not verify
 Use
 ---
     invariants = RaftInvariants()
-    core = invariants.watching(Raft)(id, config, restored, random, now_ns)
+    core = invariants.instrument(Raft)(id, config, restored, random, now_ns)
 
 `instrument` returns a subclass of the core (or of a mutant) that reports its start, and its state at every
 `take`, which a shell calls after every input. To report manually instead:
 
-    invariants.record_start(core)               a server started or restarted
-    invariants.observe(core)               its core handled an input
-    invariants.check_applied(id, entry)          its state machine applied an entry
-    invariants.record_snapshot_load(id, index)           its state machine loaded a snapshot
-    invariants.check_vote(id, term, candidate)  it sent its vote
+    invariants.record_start(core)                 a server started or restarted
+    invariants.observe(core)                      its core handled an input
+    invariants.check_applied(id, entry)           its state machine applied an entry
+    invariants.record_snapshot_load(id, index)    its state machine loaded a snapshot
+    invariants.check_vote(id, term, candidate)    it sent its vote
     invariants.record_response(id, term)          it responded to a leader
-    invariants.record_stop(id)                 it crashed
+    invariants.record_stop(id)                    it crashed
 
 In both cases, also report these if they are available:
 
-    invariants.check_state(id, index, digest)    the digest of the state after that entry
-    asked = invariants.committed_index     when a read is requested; and when it is confirmed:
+    invariants.check_state(id, index, digest)     the digest of the state after that entry
+    asked = invariants.committed_index            when a read is requested; and when it is confirmed:
     invariants.check_read(id, asked, index)
 
 Each call may raise PropertyViolated, which names the invariant, the servers and the index. A shell might
