@@ -87,7 +87,8 @@ class MongoDB(System):
             promised |= {"register": LINEARIZABLE, "counter": LINEARIZABLE}
         elif concern == "local":  # such reads show writes that may be rolled back
             promised = {name: replace(one, given=False) for name, one in promised.items()}
-        promised |= dict.fromkeys(("append", "inserts", "wr", "bank", "long-fork"), SNAPSHOT)
+        promised |= dict.fromkeys(("append", "wr", "bank", "long-fork"), SNAPSHOT)
+        promised["inserts"] = replace(SNAPSHOT, sentence="Transactions that create documents are isolated")
         is_majority = setting(options, "write_concern") == "majority"
         unless = () if mongodb_settings.is_journaled(options) else (UNJOURNALED,)
         return {

@@ -107,7 +107,8 @@ class Postgres(System):
         level = setting(options, "isolation")
         promised = dict.fromkeys(("register", "set"), FRESH)
         transactions = Promise(f"Transactions are {level}", ISOLATION, MODELS.get(level))
-        promised |= dict.fromkeys(("append", "inserts", "wr", "bank", "long-fork"), transactions)
+        promised |= dict.fromkeys(("append", "wr", "bank", "long-fork"), transactions)
+        promised["inserts"] = replace(transactions, sentence=f"Transactions that create rows are {level}")
         promised |= {"counter": FRESH, "ids": NUMBERS}
         if options.reads == "stale" and len(options.nodes) > 1:
             promised["register"] = STALE

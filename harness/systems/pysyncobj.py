@@ -36,8 +36,7 @@ IN_MEMORY = Exemption("crash", "PySyncObj documentation, SyncObjConf.journalFile
 
 _FILES = {"journalFile": "data/journal", "fullDumpFile": "data/dump"}
 _REQUIRED = {"autoTick": True, "dynamicMembershipChange": True}
-_DEFAULTS = {**_FILES, **_REQUIRED, "connectionRetryTime": 0.5}
-"""With the library's 5 s between connection attempts, a short run would mostly wait."""
+_DEFAULTS = {**_FILES, **_REQUIRED}
 
 SEARCH_SPACE = SearchSpace(
     settings=(
@@ -48,7 +47,7 @@ SEARCH_SPACE = SearchSpace(
         Setting("appendEntriesBatchSizeBytes", ("1000",)),
         Setting("commandsWaitLeader", ("false",)),
         Setting("leaderFallbackTimeout", ("2",)),
-        Setting("connectionRetryTime", ("0.1", "5")),
+        Setting("connectionRetryTime", ("0.2", "2")),
         Setting("useFork", ("false",)),
     ),
     moments={"compaction": "writing a dump"},
@@ -144,11 +143,11 @@ class PySyncObj(System):
         return {key: Versioned(value, 0) for key, value in values.items()}
 
     def fault_seconds(self, options: Options) -> float:
-        return 3.0  # an election begins after at most 1.4 s
+        return 5.0  # an election takes up to 1.4 s, and a new connection up to 5 s
 
     def recovery_bound(self, options: Options) -> float:
         conf = _conf(options)
-        return 15.0 + float(conf.get("connectionTimeout", 3.5)) + float(conf["connectionRetryTime"])
+        return 15.0 + float(conf.get("connectionTimeout", 3.5)) + float(conf.get("connectionRetryTime", 5.0))
 
 
 class Client:

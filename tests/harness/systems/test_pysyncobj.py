@@ -78,7 +78,7 @@ def test_a_lone_node_serves_each_request_and_restarts_from_its_dump(tmp_path):
 
 @pytest.mark.nightly
 def test_a_node_without_its_disk_joins_again_and_can_lead(tmp_path):
-    options = options_of(3)
+    options = options_of(3, connectionRetryTime="0.2")
 
     async def use(cluster):
         async def has_written():
