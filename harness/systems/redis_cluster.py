@@ -45,11 +45,16 @@ appendonly yes
 repl-diskless-sync-delay 0
 cluster-enabled yes
 cluster-node-timeout 1000
+cluster-config-file ../nodes.conf
 cluster-require-full-coverage no
 cluster-replica-validity-factor 0
 """
-"""The last two lines keep the cluster available without an operator: after an interrupted migration has left
-a slot without an owner, and after a replica was disconnected from its master for long."""
+"""The last three lines let the cluster recover without an operator.
+
+Redis does not always sync nodes.conf, so the file lives outside the disk that power cuts affect;
+`--setting=cluster-config-file=nodes.conf` exposes it. The other two lines keep the cluster available after an
+interrupted migration has left a slot without an owner, and after a replica was disconnected for long.
+"""
 TAG, SLOT = "{1}", 9842
 """The prefix of the workload's keys, and its hash slot."""
 
@@ -202,6 +207,7 @@ class RedisCluster(Redis):
                     await asyncio.sleep(_POLL_SECONDS)
             self._migrations.abandon_unconfirmed()
         await cluster.wipe(node)
+        (await cluster.run(node, ["rm", "-f", f"{cluster.home(node)}/nodes.conf"])).check()
         await self.install(cluster, options, node)
 
     async def is_whole(self, cluster: Cluster, options: Options) -> bool:
