@@ -1,12 +1,12 @@
-"""Worlds, systems and workloads by name: the built-in ones, or anybody's class as `module:Class`.
+"""Looks up worlds, systems and workloads by name: a built-in name, or a user's class as `module:Class`.
 
 Rules
 -----
-1. Nothing is imported before it is asked for: an unused world may need libraries that are not there.
-2. A user's module is looked for in the current directory, too, and last in the
-   directories of `also_searching`.
-3. What is found has everything that its protocol names, or it is not found: a method that was forgotten must
-   not show in the middle of a run.
+1. A module is imported only when it is requested, because an unused world may need a missing library.
+2. A user's module is also searched for in the current directory, and last in the directories of
+   `also_searching`.
+3. A class that lacks a member of its protocol is rejected here, so that it cannot fail in the middle of a
+   run.
 """
 
 from __future__ import annotations
@@ -53,32 +53,33 @@ _also_searched: Sequence[Path] = ()
 
 
 class UnknownName(Exception):
-    """No such world, system or workload, or it is none: the message says what there is, or what it lacks."""
+    """A name is unknown, or its class is unusable. The message lists the choices or the missing members."""
 
 
 def world(name: str) -> World:
-    """The world of that name. Raises UnknownName."""
+    """Return a new instance of the named world. Raises UnknownName."""
     made: World = find("world", name, WORLDS, World)
     return made
 
 
 def known(names: Sequence[str]) -> Iterator[tuple[str, Known]]:
-    """The known results of these systems, or of all, each with its system's name. Raises UnknownName."""
+    """Yield each known result of the named systems (default: all) with its system's name. Raises
+    UnknownName."""
     for name in names or SYSTEMS:
         for one in getattr(sys.modules[type(system(name)).__module__], "KNOWN", ()):
             yield name, one
 
 
 def system(name: str) -> System:
-    """The system of that name. Raises UnknownName."""
+    """Return a new instance of the named system's adapter. Raises UnknownName."""
     made: System = find("system", name, SYSTEMS, System)
     return made
 
 
 def find(kind: str, name: str, table: Mapping[str, str], protocol: type) -> Any:
-    """The thing of that name, of the table or anybody's own, with all that the protocol names.
+    """Instantiate the class that `name` has in `table`, or that it names as `module:Class`.
 
-    Raises UnknownName.
+    Raises UnknownName if there is no such class, or if it lacks a member of `protocol`.
     """
     if name not in table and ":" not in name:
         raise UnknownName(f"no {kind} {name!r}; there are {', '.join(table)}, or your own as module:Class")
@@ -161,7 +162,7 @@ def also_searching(directories: Sequence[Path]) -> Iterator[None]:
     finally:
         for directory in also_used():
             new = set(sys.modules) - loaded
-            theirs = {name for name in new if "." not in name and _lies_in(directory, name)}
+            theirs = {name for name in new if "." not in name and _is_in(directory, name)}
             for name in new:
                 if name.partition(".")[0] in theirs:
                     del sys.modules[name]
@@ -174,7 +175,7 @@ def also_used() -> list[Path]:
     return [directory for directory in _also_searched if str(directory) in sys.path]
 
 
-def _lies_in(directory: Path, top_level_name: str) -> bool:
+def _is_in(directory: Path, top_level_name: str) -> bool:
     members = getattr(sys.modules[top_level_name], "__dict__", {})
     places = members.get("__path__") or [members.get("__file__")]
     return any(place and Path(place).parent == directory for place in places)

@@ -1,7 +1,7 @@
-"""MariaDB with Galera: every node has everything, and takes writes.
+"""MariaDB with Galera: every node has all data and accepts writes. Clients talk to their own node.
 
-A transaction is done on its client's node, and sent to all others when it is committed; of two that wrote the
-same rows meanwhile, one is undone. Clients talk to their own node.
+A transaction runs on one node, which sends its writes to the others at commit. If two concurrent transactions
+write the same row, one is aborted.
 """
 
 from __future__ import annotations
@@ -55,11 +55,12 @@ elif [ -e data/grastate.dat ]; then
     set -- "$@" ${found:+--wsrep-start-position=$found}
 fi
 exec "$@" """
-"""The first node begins the cluster, and the others get their data from it. Later each says what it has."""
+"""The first node bootstraps the cluster, and the others copy its data. A restarted node first recovers its
+position in the replication stream."""
 
 
 class Galera(System):
-    """One cluster of equals."""
+    """One Galera cluster."""
 
     name = "galera"
     settings = tuple(SETTINGS)
@@ -95,7 +96,7 @@ class Galera(System):
             "socket": f"{home}/socket",
             "pid-file": f"{home}/pid",
             "bind-address": "0.0.0.0",
-            "skip-name-resolve": "ON",  # there is nobody to ask
+            "skip-name-resolve": "ON",  # the nodes have no DNS
             "binlog-format": "ROW",
             "innodb-autoinc-lock-mode": "2",
             "innodb-buffer-pool-size": "64M",
@@ -117,7 +118,7 @@ class Galera(System):
         return await _ask(cluster, options.nodes[0], "SELECT VERSION()")
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
-        """Whether every node has all others, and all of their writes."""
+        """Return whether every node sees the full cluster and is synced."""
         query = (
             "SELECT variable_value FROM information_schema.global_status WHERE variable_name IN "
             "('wsrep_cluster_size', 'wsrep_local_state_comment') ORDER BY variable_name"
@@ -131,10 +132,10 @@ class Galera(System):
         return await cluster.client(MariaClient, cluster.address(node), at=node)
 
     def fault_seconds(self, options: Options) -> float:
-        return 10.0  # others are suspected after 5 s
+        return 10.0  # a silent node is suspected after 5 s
 
     def recovery_bound(self, options: Options) -> float:
-        return 40.0  # a node that has missed too much gets all data anew
+        return 40.0  # a node that has missed too much needs a full state transfer
 
 
 def _exemptions(options: Options) -> tuple[Exemption, ...]:
@@ -151,7 +152,7 @@ def _exemptions(options: Options) -> tuple[Exemption, ...]:
 
 
 async def _ask(cluster: Cluster, node: str, query: str) -> str:
-    """What the node's server answers; "" if it does not."""
+    """Return the output of a query on the node's server, or "" if it fails."""
     command = ["mariadb", "--no-defaults", f"--host={cluster.address(node)}", "--user=splitbrain"]
     told = await cluster.run(node, [*command, "--connect-timeout=2", "-Ne", query], timeout=4)
     return told.stdout.decode().strip()

@@ -1,7 +1,4 @@
-"""A client of MariaDB: the library `pymysql`, one connection a client.
-
-CREATE TABLE kv (name varchar(200) COLLATE utf8mb4_bin PRIMARY KEY, value longtext NOT NULL)
-"""
+"""A MariaDB client, on the library `pymysql`. It uses the table in `galera.SCHEMA`."""
 
 from __future__ import annotations
 
@@ -14,11 +11,11 @@ from pymysql.constants import CLIENT, ER
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 
 TIMEOUT_SECONDS = 10
-"""Longer than anybody waits for an operation: after that the connection is given up, and its thread ends."""
+"""Longer than an operation's timeout. It frees the thread of a client that the harness has abandoned."""
 NOT_READY = 1047
-"""The node is with no majority, or has not joined yet."""
+"""The error of a node that is outside the primary component, or has not joined yet."""
 CHANGED = 1020
-"""What is to be written is no longer as the transaction sees it."""
+"""The error for a write to a row that has changed since the transaction's snapshot."""
 UNDONE = {ER.LOCK_DEADLOCK, ER.LOCK_WAIT_TIMEOUT, NOT_READY, CHANGED}
 """Errors that mean that nothing was committed, with one exception: a node that loses the primary component
 while it sends an aborted write set also reports a deadlock, and other nodes may commit that write set
@@ -27,7 +24,8 @@ SET = "INSERT INTO kv VALUES (%s, %s) ON DUPLICATE KEY UPDATE value = "
 
 
 class MariaClient:
-    """`Interactive`, and a `KV`. Values are kept as JSON."""
+    """A workload's client, with one connection. Implements `KV` and `Interactive`, and stores values as
+    JSON."""
 
     def __init__(self, address: str) -> None:
         try:
@@ -36,8 +34,8 @@ class MariaClient:
                 user="splitbrain",
                 database="splitbrain",
                 autocommit=True,
-                client_flag=CLIENT.FOUND_ROWS,  # a row counts that has the new value already
-                ssl_disabled=True,  # to look for certificates takes longer than all the rest
+                client_flag=CLIENT.FOUND_ROWS,  # count matched rows, also unchanged ones
+                ssl_disabled=True,  # loading certificates would take most of the time
                 connect_timeout=2,
                 read_timeout=TIMEOUT_SECONDS,
                 write_timeout=TIMEOUT_SECONDS,
@@ -46,41 +44,41 @@ class MariaClient:
             raise Refused(str(error)) from error
 
     def read(self, key: str) -> Any:
-        rows = self._do("SELECT value FROM kv WHERE name = %s", key).fetchall()
+        rows = self._execute("SELECT value FROM kv WHERE name = %s", key).fetchall()
         return json.loads(rows[0][0]) if rows else None
 
     def scan(self, prefix: str) -> dict[str, Any]:
-        found = self._do("SELECT name, value FROM kv WHERE LEFT(name, %s) = %s", len(prefix), prefix)
+        found = self._execute("SELECT name, value FROM kv WHERE LEFT(name, %s) = %s", len(prefix), prefix)
         return {name: json.loads(value) for name, value in found.fetchall()}
 
     def write(self, key: str, value: Any) -> None:
-        self._do(SET + "VALUES(value)", key, json.dumps(value))
+        self._execute(SET + "VALUES(value)", key, json.dumps(value))
 
     def append(self, key: str, element: Any) -> None:
-        self._do(SET + "JSON_MERGE_PRESERVE(value, VALUES(value))", key, json.dumps([element]))
+        self._execute(SET + "JSON_MERGE_PRESERVE(value, VALUES(value))", key, json.dumps([element]))
 
     def cas(self, key: str, old: Any, new: Any) -> bool:
         if old is None:
-            done = self._do("INSERT IGNORE INTO kv VALUES (%s, %s)", key, json.dumps(new))
+            done = self._execute("INSERT IGNORE INTO kv VALUES (%s, %s)", key, json.dumps(new))
         else:
             replace = "UPDATE kv SET value = %s WHERE name = %s AND value = %s"
-            done = self._do(replace, json.dumps(new), key, json.dumps(old))
+            done = self._execute(replace, json.dumps(new), key, json.dumps(old))
         return bool(done.rowcount == 1)
 
     def begin(self) -> None:
-        self._do("BEGIN")
+        self._execute("BEGIN")
 
     def commit(self) -> None:
-        self._do("COMMIT")
+        self._execute("COMMIT")
 
     def rollback(self) -> None:
-        self._do("ROLLBACK")
+        self._execute("ROLLBACK")
 
     def close(self) -> None:
         if self._connection.open:
             self._connection.close()
 
-    def _do(self, statement: str, *arguments: Any) -> Any:
+    def _execute(self, statement: str, *arguments: Any) -> Any:
         try:
             with self._connection.cursor() as cursor:
                 cursor.execute(statement, arguments)

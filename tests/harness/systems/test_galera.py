@@ -1,4 +1,4 @@
-"""What Galera's adapter knows of Galera."""
+"""Galera's adapter: outcomes and settings."""
 
 from __future__ import annotations
 
