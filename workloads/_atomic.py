@@ -52,15 +52,15 @@ async def atomic(test: Test, cluster: Cluster, node: str) -> Atomic:
     """Open a client of the node. Raises SetupError if the system's clients have no transactions."""
     client = await test.kv(cluster, node)
     if hasattr(client, "perform"):
-        return Sent(client)
+        return OneShotAtomic(client)
     if hasattr(client, "begin"):
         test.demand(client, "begin", "read", "write", "commit", "rollback")
-        return Open(client)
+        return InteractiveAtomic(client)
     test.demand(client, "read_all", "write_all")
-    return Optimistic(client)
+    return OptimisticAtomic(client)
 
 
-class Sent:
+class OneShotAtomic:
     """An `Atomic` over a `OneShotTransactions` client. Its writes cannot depend on its reads."""
 
     def __init__(self, client: Any) -> None:
@@ -76,7 +76,7 @@ class Sent:
         raise SetupError("the system's clients send whole transactions, so a write cannot depend on a read")
 
 
-class Open:
+class InteractiveAtomic:
     """An `Atomic` over an `Interactive` client."""
 
     def __init__(self, client: Any) -> None:
@@ -130,7 +130,7 @@ class Open:
             raise Disconnected(f"nothing was committed: {error}") from error
 
 
-class Optimistic:
+class OptimisticAtomic:
     """An `Atomic` over a `Transactional` client: it reads, and then writes if no key that it read has
     changed."""
 
@@ -176,3 +176,6 @@ class Optimistic:
 
         await self.change([key for key, f in first.items() if f != "w"], change)
         return done
+
+
+Sent, Open, Optimistic = OneShotAtomic, InteractiveAtomic, OptimisticAtomic

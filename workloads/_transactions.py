@@ -51,10 +51,12 @@ def models(promise: Promise | None) -> tuple[str, ...]:
 
 def operations(write: Write) -> Operations:
     """Return the generator in its initial state."""
-    return Operations(write, tuple(_Key(f"t{number}") for number in range(KEYS_AT_A_TIME)), KEYS_AT_A_TIME)
+    return Operations(
+        write, tuple(_ActiveKey(f"t{number}") for number in range(KEYS_AT_A_TIME)), KEYS_AT_A_TIME
+    )
 
 
-class _Key(msgspec.Struct, frozen=True):
+class _ActiveKey(msgspec.Struct, frozen=True):
     """An active key."""
 
     key: str
@@ -68,7 +70,7 @@ class Operations(msgspec.Struct, frozen=True):
     """An endless generator of random transactions on a few keys at a time."""
 
     write: Write
-    keys: tuple[_Key, ...]
+    keys: tuple[_ActiveKey, ...]
     made: int
     """How many keys have been created."""
     retired: tuple[str, ...] = ()
@@ -92,23 +94,25 @@ class Operations(msgspec.Struct, frozen=True):
                 transaction.append(["r", after.keys[at].key, None])
             else:
                 transaction.append([after.write, after.keys[at].key, after.keys[at].writes + 1])
-                after = after._wrote(at)
+                after = after._count_write(at)
         return Operation("txn", transaction, None, process, context.time), after
 
     def update(self, context: Context, event: Op) -> Generator:
         if event.type != "ok" or event.f != "txn":
             return self
         written = {key for f, key, _ in event.value if f != "r"}
-        keys = tuple(_Key(one.key, one.writes, one.acknowledged or one.key in written) for one in self.keys)
+        keys = tuple(
+            _ActiveKey(one.key, one.writes, one.acknowledged or one.key in written) for one in self.keys
+        )
         return Operations(self.write, keys, self.made, self.retired)
 
-    def _wrote(self, at: int) -> Operations:
+    def _count_write(self, at: int) -> Operations:
         """Return the generator after one more write to the active key at index `at`, which may retire the
         key."""
         one, made, retired = self.keys[at], self.made, self.retired
-        one = _Key(one.key, one.writes + 1, one.acknowledged)
+        one = _ActiveKey(one.key, one.writes + 1, one.acknowledged)
         if one.writes == WRITES_PER_KEY:
             if one.acknowledged:
                 retired = (*retired, one.key)[-RETIRED:]
-            one, made = _Key(f"t{made}"), made + 1
+            one, made = _ActiveKey(f"t{made}"), made + 1
         return Operations(self.write, (*self.keys[:at], one, *self.keys[at + 1 :]), made, retired)

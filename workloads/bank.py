@@ -63,7 +63,7 @@ class BankClient:
     async def invoke(self, operation: Operation) -> Any:
         match operation.f:
             case "read":
-                return _balances(await self._client.read(ACCOUNTS))
+                return _fill_balances(await self._client.read(ACCOUNTS))
             case "transfer":
                 await self._transfer(operation.value)
                 return operation.value
@@ -73,7 +73,7 @@ class BankClient:
         source, target, amount = value["from"], value["to"], value["amount"]
 
         def move(found: Mapping[str, Any]) -> Mapping[str, Any]:
-            balances = _balances(found)
+            balances = _fill_balances(found)
             if balances[source] < amount:
                 raise Refused(f"{source} has but {balances[source]}")
             return {source: balances[source] - amount, target: balances[target] + amount}
@@ -81,5 +81,5 @@ class BankClient:
         await self._client.change((source, target), move)
 
 
-def _balances(found: Mapping[str, Any]) -> dict[str, int]:
+def _fill_balances(found: Mapping[str, Any]) -> dict[str, int]:
     return {account: BEGINNING if balance is None else balance for account, balance in found.items()}

@@ -28,10 +28,10 @@ class CoordinatesWorkload(Workload):
     rate = 10.0
 
     def generator(self, test: Test) -> Source:
-        def ask(context: Context) -> Operation:
+        def draw_request(context: Context) -> Operation:
             return Operation("coordinates", time=max(context.time, nanoseconds(SETTLED)))
 
-        return ask
+        return draw_request
 
     def probe(self) -> Operation:
         return Operation("coordinates")

@@ -26,7 +26,7 @@ class Echo(Workload):
     name = "echo"
 
     def generator(self, test: Test) -> Source:
-        return _texts()
+        return _generate_requests()
 
     def probe(self) -> Operation:
         return Operation("echo", "probe")
@@ -38,7 +38,7 @@ class Echo(Workload):
         return Echoes(), *common_checkers(test)
 
 
-def _texts() -> Iterator[Operation]:
+def _generate_requests() -> Iterator[Operation]:
     return (Operation("echo", f"Please echo {number}") for number in itertools.count(1))
 
 

@@ -37,15 +37,15 @@ class FailoverWorkload(Workload):
     rate = 20.0
 
     def generator(self, test: Test) -> Source:
-        keepers = dict(_keepers(test))
-        lost = test.random("failover").choice(sorted(keepers))
+        owners = dict(_find_owner_threads(test))
+        lost = test.random("failover").choice(sorted(owners))
         back_ns = nanoseconds(test.time_limit + BACK_SECONDS)
         changes = [
             gen.on_threads(
-                partial(eq, keeper),
-                _comes_and_goes(datacenter, back_ns) if datacenter == lost else _register(datacenter),
+                partial(eq, owner),
+                _lose_and_restore(datacenter, back_ns) if datacenter == lost else _register(datacenter),
             )
-            for datacenter, keeper in keepers.items()
+            for datacenter, owner in owners.items()
         ]
         return gen.any_of(*changes, gen.repeat(Operation("nearest", None, SERVICE)))
 
@@ -82,7 +82,7 @@ class FailoverClient(ServicesClient):
         return await super().invoke(operation)
 
 
-def _keepers(test: Test) -> Iterator[tuple[str, int]]:
+def _find_owner_threads(test: Test) -> Iterator[tuple[str, int]]:
     """Yield each datacenter with the thread that registers its instance: the first one on its last node."""
     for one in test.options.apart():
         threads = [thread for thread in range(test.concurrency) if test.node(thread) == one.nodes[-1]]
@@ -104,7 +104,7 @@ def _register(datacenter: str, at_ns: int = 0) -> Generator:
     return gen.until_ok(attempt)
 
 
-def _comes_and_goes(datacenter: str, back_ns: int) -> Source:
+def _lose_and_restore(datacenter: str, back_ns: int) -> Source:
     first = f"{datacenter}-first"
     return (
         Operation("register", first, SERVICE),

@@ -38,13 +38,13 @@ class Gossip(Workload):
 
     def recovery_seconds(self, test: Test) -> float:
         # The convergence bound, plus a second to observe the result.
-        return _bounds(test).converge + 1.0
+        return _require_bounds(test).converge + 1.0
 
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
         return GossipClient(test, cluster, node)
 
     def checkers(self, test: Test) -> Sequence[Checker]:
-        bounds = _bounds(test)
+        bounds = _require_bounds(test)
         return (
             GossipChecker(bounds.detect, bounds.converge, bounds.formula, test.nodes),
             *common_checkers(test),
@@ -66,7 +66,7 @@ class GossipClient:
         """Do nothing: each request has its own connection."""
 
 
-def _bounds(test: Test) -> MembershipBounds:
+def _require_bounds(test: Test) -> MembershipBounds:
     bounds = test.system.membership_bounds(test.options)
     if bounds is None:
         raise SetupError(f"{test.system.name} has no gossip membership")

@@ -54,11 +54,11 @@ class Leader(Workload):
 
     def checkers(self, test: Test) -> Sequence[Checker]:
         locks = Locks(fencing=True, lease_seconds=LEASE_SECONDS, free_seconds=FREE_SECONDS)
-        return locks if test.fresh else _StaleObservers(locks), *common_checkers(test)
+        return locks if test.fresh else _StaleTolerantLocks(locks), *common_checkers(test)
 
 
 @dataclass(frozen=True, slots=True)
-class _StaleObservers:
+class _StaleTolerantLocks:
     """The checker where reads may be stale: showing an earlier leader is `allowed`."""
 
     locks: Locks

@@ -143,7 +143,7 @@ class Operations(msgspec.Struct, frozen=True):
         ]
         next_ = min(ready, key=attrgetter("at"), default=None)
         if next_ is not None and (next_.at <= context.time or self.over or not others):
-            return self._go_on(next_, max(next_.at, context.time))
+            return self._use_or_release(next_, max(next_.at, context.time))
         if self.over:
             return None if not self.held else PENDING
         if not others:
@@ -153,7 +153,7 @@ class Operations(msgspec.Struct, frozen=True):
         key = self.own or f"l{context.random.randrange(KEYS)}"
         return Operation("acquire", None, key, context.random.choice(others), context.time), self
 
-    def _go_on(self, one: Held, time: int) -> Step:
+    def _use_or_release(self, one: Held, time: int) -> Step:
         rest = tuple(other for other in self.held if other is not one)
         if not one.uses:
             done = msgspec.structs.replace(self, held=rest, over=bool(self.own))

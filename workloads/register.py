@@ -40,7 +40,7 @@ MORTAL = (("read", 0.25), ("delete", 0.25), ("write", 0.2), ("cas before", 0.2),
 """The mix of the writing clients' operations on a deletable key. It includes reads, so that these clients can
 cache versions."""
 
-_UNABLE = f"{NOT_SENT}: its clients have no `delete`"
+_NO_DELETE = f"{NOT_SENT}: its clients have no `delete`"
 
 
 class Register(Workload):
@@ -92,7 +92,7 @@ class RegisterClient:
                 return await self._kv.read(key)
             case "write" if operation.value is None:
                 if not isinstance(self._kv, Deleting):
-                    raise Refused(_UNABLE)
+                    raise Refused(_NO_DELETE)
                 await self._kv.delete(key)
             case "write":
                 await self._kv.write(key, operation.value)
@@ -110,14 +110,14 @@ class RegisterClient:
         await self._kv.close()
 
 
-class _Slot(msgspec.Struct, frozen=True):
+class _ActiveKey(msgspec.Struct, frozen=True):
     """An active key."""
 
     key: str
     begun: int = 0
     seen: int | None = None
     """The newest value that an operation showed, which a compare-and-set expects."""
-    mortal: bool = False
+    is_deletable: bool = False
     before: int | None = None
     """The value before `seen`, ignoring deletions."""
     home: str = ""
@@ -126,12 +126,12 @@ class _Slot(msgspec.Struct, frozen=True):
     """How many operations had begun at the last success."""
 
     @property
-    def used_up(self) -> bool:
-        if self.mortal:
+    def is_used_up(self) -> bool:
+        if self.is_deletable:
             return self.begun >= OPERATIONS_PER_MORTAL_KEY
         return self.begun >= OPERATIONS_PER_KEY and self.begun - self.succeeded < OUTAGE
 
-    def shown(self, value: int | None) -> _Slot:
+    def observe(self, value: int | None) -> _ActiveKey:
         if value == self.seen:
             return self
         before = self.before if self.seen is None else self.seen
@@ -145,22 +145,22 @@ class _Slot(msgspec.Struct, frozen=True):
                 return Operation("write", None if drawn == "delete" else value, self.key, process)
         return Operation("cas", [self.seen if drawn == "cas" else self.before, value], self.key, process)
 
-    def next(self, number: int) -> _Slot:
+    def next(self, number: int) -> _ActiveKey:
         """Return the key that replaces this one when it retires."""
-        return _Slot(f"{self.home}r{number}", mortal=self.mortal, home=self.home)
+        return _ActiveKey(f"{self.home}r{number}", is_deletable=self.is_deletable, home=self.home)
 
 
-def first_keys(homes: Sequence[str] = ("",) * KEYS_AT_A_TIME) -> tuple[_Slot, ...]:
+def first_keys(homes: Sequence[str] = ("",) * KEYS_AT_A_TIME) -> tuple[_ActiveKey, ...]:
     """Return an initial key for each prefix in `homes`. The last one, and each of its successors, is
     deletable."""
     last = len(homes) - 1
-    return tuple(_Slot(f"{home}r{n}", mortal=n == last, home=home) for n, home in enumerate(homes))
+    return tuple(_ActiveKey(f"{home}r{n}", is_deletable=n == last, home=home) for n, home in enumerate(homes))
 
 
 class Operations(msgspec.Struct, frozen=True):
     """An endless generator of random operations on a few keys at a time."""
 
-    slots: tuple[_Slot, ...]
+    slots: tuple[_ActiveKey, ...]
     keys: int
     """How many keys have been created."""
     values: int = 0
@@ -179,7 +179,7 @@ class Operations(msgspec.Struct, frozen=True):
             template = Operation("read", None, slot.key, process)
         else:
             values += 1
-            shares = MORTAL if slot.mortal else (("write", WRITES), ("cas", 1 - WRITES))
+            shares = MORTAL if slot.is_deletable else (("write", WRITES), ("cas", 1 - WRITES))
             (drawn,) = context.random.choices(*zip(*shares, strict=True))
             if drawn.startswith("cas") and not self.compares:
                 drawn = "write"
@@ -189,14 +189,14 @@ class Operations(msgspec.Struct, frozen=True):
             return PENDING
         slot = msgspec.structs.replace(slot, begun=slot.begun + 1)
         keys = self.keys
-        if slot.used_up:
+        if slot.is_used_up:
             slot, keys = slot.next(keys), keys + 1
         slots = (*self.slots[:number], slot, *self.slots[number + 1 :])
         return operation, Operations(slots, keys, values, self.compares)
 
     def update(self, context: Context, event: Op) -> Generator:
-        if event.error == _UNABLE:
-            slots = tuple(msgspec.structs.replace(slot, mortal=False) for slot in self.slots)
+        if event.error == _NO_DELETE:
+            slots = tuple(msgspec.structs.replace(slot, is_deletable=False) for slot in self.slots)
             return msgspec.structs.replace(self, slots=slots)
         if event.error == UNSUPPORTED:
             return msgspec.structs.replace(self, compares=False)
@@ -204,7 +204,7 @@ class Operations(msgspec.Struct, frozen=True):
             return self
         for number, slot in enumerate(self.slots):
             if slot.key == event.key:
-                slot = slot.shown(event.value[1] if event.f == "cas" else event.value)
+                slot = slot.observe(event.value[1] if event.f == "cas" else event.value)
                 slot = msgspec.structs.replace(slot, succeeded=slot.begun)
                 slots = (*self.slots[:number], slot, *self.slots[number + 1 :])
                 return msgspec.structs.replace(self, slots=slots)

@@ -169,20 +169,20 @@ class Waits(msgspec.Struct, frozen=True):
             return PENDING
         thread = process % context.concurrency
         asked = {"index": self.seen[thread], "wait": WAIT}
-        return Operation("discover", asked, _waits_for(thread), process, context.time), self
+        return Operation("discover", asked, _get_watched_service(thread), process, context.time), self
 
     def update(self, context: Context, event: Op) -> Generator:
         if event.type != "ok" or not isinstance(event.process, int) or not context.is_free(event.process):
             return self  # no result, or a late one: the thread has continued without it
         thread = event.process % context.concurrency
-        if event.key != _waits_for(thread):
+        if event.key != _get_watched_service(thread):
             return self
         shown = event.version or 0
         index = shown if shown >= self.seen[thread] else 0  # Consul requires a reset if the index went back
         return Waits((*self.seen[:thread], index, *self.seen[thread + 1 :]))
 
 
-def _waits_for(thread: int) -> str:
+def _get_watched_service(thread: int) -> str:
     return SERVICES[thread % len(SERVICES)]
 
 

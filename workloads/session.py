@@ -46,7 +46,10 @@ class Session(Workload):
         """Return two writes and reads for each client. Under faults, too few may succeed to test any
         guarantee."""
         return gen.any_of(
-            *(gen.on_threads(partial(eq, thread), _last(thread)) for thread in range(test.final_threads))
+            *(
+                gen.on_threads(partial(eq, thread), _generate_final_operations(thread))
+                for thread in range(test.final_threads)
+            )
         )
 
     def probe(self) -> Operation:
@@ -69,7 +72,7 @@ class Session(Workload):
         )
 
 
-def _last(thread: int) -> Iterator[Operation]:
+def _generate_final_operations(thread: int) -> Iterator[Operation]:
     """Yield a client's final operations. Their values are negative, so that they are unique."""
     key = f"s{thread % KEYS}"
     for value in (-2 * thread - 1, -2 * thread - 2):

@@ -32,7 +32,7 @@ class Set(Workload):
     models = SINGLE_KEYS
 
     def generator(self, test: Test) -> Source:
-        return _adds_and_reads()
+        return _generate_operations()
 
     def final_generator(self, test: Test) -> Source:
         return once_settled(test, gen.until_ok(gen.repeat(Operation("read"))))
@@ -59,7 +59,7 @@ class Set(Workload):
         return (SetFollower(linearizable=test.fresh),)
 
 
-def _adds_and_reads() -> Iterator[Operation]:
+def _generate_operations() -> Iterator[Operation]:
     for element in itertools.count():
         yield Operation("add", element)
         if element % ADDS_PER_READ == ADDS_PER_READ - 1:

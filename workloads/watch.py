@@ -98,13 +98,13 @@ class Operations(msgspec.Struct, frozen=True):
 
     def op(self, context: Context) -> Step:
         # Prefer watchers: the writers are fast, and would starve them.
-        some = context.narrow(_watchers(context)).some_free_process()
+        some = context.narrow(_get_watcher_mask(context)).some_free_process()
         if some is None:
             some = context.some_free_process()
         if not isinstance(some, int):
             return PENDING
         thread = some % context.concurrency
-        if context.bit(thread) & _watchers(context):
+        if context.bit(thread) & _get_watcher_mask(context):
             asked = {"index": self.seen[thread], "wait": WAIT}
             return Operation("watch", asked, f"w{thread % len(PACES)}", some, context.time), self
         value, seldom = self.values + 1, len(PACES) - 1
@@ -126,7 +126,7 @@ class Operations(msgspec.Struct, frozen=True):
         return Operations(all_seen, self.values, self.again)
 
 
-def _watchers(context: Context) -> int:
+def _get_watcher_mask(context: Context) -> int:
     """Return the mask of the upper half of the client threads."""
     half = context.concurrency // 2
     return context.client_mask >> half << half

@@ -61,19 +61,19 @@ KNOWN: Sequence[Known] = (
 )
 
 
-class _KV(ConsulKV):
+class _RealConsulKV(ConsulKV):
     """A client that relies only on what Consul guarantees."""
 
     resends = True
 
-    async def _leader_session(self, seconds: float) -> str:
+    async def _create_leader_session(self, seconds: float) -> str:
         # Consul checks a lock delay before it commits an acquire, and calls the delay "not bulletproof".
-        return await self._timed_session(seconds, {"LockDelay": "0s"})
+        return await self._create_timed_session(seconds, {"LockDelay": "0s"})
 
     # --- Leases: a lease is a session that deletes its keys
 
     async def grant_lease(self, seconds: int) -> tuple[str, float]:
-        return await self._timed_session(seconds, {"LockDelay": "0s", "Behavior": "delete"}), seconds
+        return await self._create_timed_session(seconds, {"LockDelay": "0s", "Behavior": "delete"}), seconds
 
     async def put_leased(self, key: str, value: Any, lease: str) -> None:
         if not await self._put(f"/v1/kv/{quote(key)}?acquire={lease}", value):
@@ -99,12 +99,12 @@ class Consul(Proconsul):
 
     name = "consul"
     packages = ()
-    _kv_type = _KV
+    _kv_type = _RealConsulKV
     search_space = SEARCH_SPACE
     operations = ("reload", "snapshot")
 
     def promises(self, options: Options) -> Mapping[str, Promise]:
-        return consul_promises.of_consul(options, self._known_bounds(options))
+        return consul_promises.of_consul(options, self._get_known_bounds(options))
 
     def missing(self, options: Options) -> str | None:
         return None if options.agent else lacking({"consul": "consul, from HashiCorp's repository"}, {})
@@ -145,8 +145,8 @@ class Consul(Proconsul):
     def _config(self, cluster: Cluster, everywhere: Options, node: str) -> dict[str, Any]:
         return {"disable_update_check": True, **super()._config(cluster, everywhere, node)}
 
-    def _gossip(self, probe_interval: float, probe_timeout: float) -> dict[str, Any]:
-        pool = super()._gossip(probe_interval, probe_timeout)
+    def _build_gossip_config(self, probe_interval: float, probe_timeout: float) -> dict[str, Any]:
+        pool = super()._build_gossip_config(probe_interval, probe_timeout)
         return {key: pool[key] for key in _GOSSIP_KEYS}
 
     def membership_bounds(self, options: Options) -> MembershipBounds:

@@ -77,7 +77,7 @@ class ConsulKV:
         """The session and the term of each election and semaphore, by name."""
 
     async def read(self, key: str) -> Any:
-        entry = await self._entry(key, self._query)
+        entry = await self._fetch_entry(key, self._query)
         if entry is None:
             return None
         value = base64.b64decode(entry["Value"])
@@ -89,12 +89,12 @@ class ConsulKV:
 
     async def watch(self, key: str, index: int, wait: float) -> Versioned:
         path = f"/v1/kv/{quote(key)}{self._query or '?'}"
-        answer = await self._client.request("GET", path + _until(index, wait))
-        shown = _index(answer)
+        answer = await self._client.request("GET", path + _format_blocking_query(index, wait))
+        shown = _parse_index(answer)
         if answer.status == 404:
             return Versioned(None, shown)
         (entry,) = msgspec.json.decode(checked(answer).body, type=list[dict[str, Any]])
-        return Versioned(_value(entry), shown)
+        return Versioned(_decode_value(entry), shown)
 
     async def write(self, key: str, value: Any) -> None:
         if not await self._put(f"/v1/kv/{quote(key)}", value):
@@ -105,8 +105,8 @@ class ConsulKV:
         index = self._read.get((key, msgspec.json.encode(old)))
         if index is not None and await self._put(f"/v1/kv/{quote(key)}?cas={index}", new):
             return True
-        entry = await self._entry(key, "?consistent")
-        if (None if entry is None else _value(entry)) != old:
+        entry = await self._fetch_entry(key, "?consistent")
+        if (None if entry is None else _decode_value(entry)) != old:
             return False
         index = 0 if entry is None else entry["ModifyIndex"]
         return await self._put(f"/v1/kv/{quote(key)}?cas={index}", new)
@@ -124,7 +124,7 @@ class ConsulKV:
         self._sessions[key] = id_ = msgspec.json.decode(answer.body)["ID"]
         if await self._put(f"/v1/kv/{quote(key)}?acquire={id_}", None):
             try:
-                entry = await self._entry(key, "?consistent")
+                entry = await self._fetch_entry(key, "?consistent")
             except Refused as error:
                 raise Indeterminate(f"locked, but the token is not known: {error}") from error
             if entry is not None and entry.get("Session") == id_:
@@ -153,15 +153,15 @@ class ConsulKV:
     # --- Electing and Semaphores: a session keeps what it holds for as long as it is renewed
 
     async def lead(self, name: str, seconds: float) -> int:
-        if (term := await self._renewed(name)) is not None:
+        if (term := await self._renew_session(name)) is not None:
             return term
-        session = await self._leader_session(seconds)
+        session = await self._create_leader_session(seconds)
         if not await self._put(f"/v1/kv/{quote(name)}?acquire={session}", None):
-            await self._give_up(session)
+            await self._abandon_session(session)
             raise Refused("another one leads")
         self._leases[name] = session, 0  # keep the session even if the next read fails
         try:
-            entry = await self._entry(name, "?consistent")
+            entry = await self._fetch_entry(name, "?consistent")
         except Refused as error:
             raise Indeterminate(f"elected, but the term is not known: {error}") from error
         if entry is None or entry.get("Session") != session:
@@ -180,7 +180,7 @@ class ConsulKV:
             raise Indeterminate(f"resigned, but the session goes on: {error}") from error
 
     async def leader(self, name: str) -> int | None:
-        entry = await self._entry(name, self._query)
+        entry = await self._fetch_entry(name, self._query)
         return None if entry is None or not entry.get("Session") else int(entry["LockIndex"])
 
     async def enter(self, name: str, places: int, seconds: float) -> None:
@@ -188,9 +188,9 @@ class ConsulKV:
 
         Each contender creates a key that is deleted with its session, and one more key lists the holders.
         """
-        if await self._renewed(name) is not None:
+        if await self._renew_session(name) is not None:
             return
-        session = await self._timed_session(seconds, {"LockDelay": "0s", "Behavior": "delete"})
+        session = await self._create_timed_session(seconds, {"LockDelay": "0s", "Behavior": "delete"})
         with auxiliary():
             contends = await self._put(f"/v1/kv/{quote(name)}/{session}?acquire={session}", None)
         if contends:
@@ -200,14 +200,14 @@ class ConsulKV:
                 entries = msgspec.json.decode(answer.body, type=list[dict[str, Any]])
                 alive = {entry.get("Session") for entry in entries}
                 lock = next((entry for entry in entries if entry["Key"] == f"{name}/.lock"), None)
-                holders = [one for one in ([] if lock is None else _value(lock)) if one in alive]
+                holders = [one for one in ([] if lock is None else _decode_value(lock)) if one in alive]
                 if len(holders) >= places:
                     break
                 index = 0 if lock is None else lock["ModifyIndex"]
                 if await self._put(f"/v1/kv/{quote(name)}/.lock?cas={index}", [*holders, session]):
                     self._leases[name] = session, 0
                     return
-        await self._give_up(session)
+        await self._abandon_session(session)
         raise Refused("all places are taken")
 
     async def leave(self, name: str) -> None:
@@ -215,7 +215,7 @@ class ConsulKV:
             checked(await self._client.request("PUT", f"/v1/session/destroy/{self._leases[name][0]}"))
             del self._leases[name]
 
-    async def _renewed(self, name: str) -> int | None:
+    async def _renew_session(self, name: str) -> int | None:
         """Renew the session for `name` and return its term, or None if the client has no live session for
         it."""
         if name not in self._leases:
@@ -228,31 +228,33 @@ class ConsulKV:
         checked(answer, resent=self.resends)
         return term
 
-    async def _leader_session(self, seconds: float) -> str:
+    async def _create_leader_session(self, seconds: float) -> str:
         """Create a session whose keys no other session can acquire for `seconds` after each renewal."""
         # The session also ends if its node fails. The lock delay covers that case.
-        return await self._session({"TTL": _milliseconds(seconds), "LockDelay": _milliseconds(seconds)})
+        return await self._create_session(
+            {"TTL": _format_duration(seconds), "LockDelay": _format_duration(seconds)}
+        )
 
-    async def _timed_session(self, seconds: float, given: Mapping[str, Any]) -> str:
+    async def _create_timed_session(self, seconds: float, given: Mapping[str, Any]) -> str:
         """Create a session that only its TTL ends: it has no health check, and its node has no agent."""
         node = {"Node": SESSIONS_NODE, "Address": "127.0.0.1", "SkipNodeUpdate": True}
-        await self._prepare("/v1/catalog/register", node)
-        timed = {"Node": SESSIONS_NODE, "NodeChecks": [], "TTL": _milliseconds(seconds)}
-        return await self._session({**timed, **given})
+        await self._send_preparation("/v1/catalog/register", node)
+        timed = {"Node": SESSIONS_NODE, "NodeChecks": [], "TTL": _format_duration(seconds)}
+        return await self._create_session({**timed, **given})
 
-    async def _session(self, given: Mapping[str, Any]) -> str:
-        answer = await self._prepare("/v1/session/create", given)
+    async def _create_session(self, given: Mapping[str, Any]) -> str:
+        answer = await self._send_preparation("/v1/session/create", given)
         id_: str = msgspec.json.decode(answer.body)["ID"]
         return id_
 
-    async def _prepare(self, path: str, content: Any) -> Answer:
+    async def _send_preparation(self, path: str, content: Any) -> Answer:
         """Send a request that has no visible effect by itself. Any error is therefore Refused."""
         try:
             return checked(await self._client.request("PUT", path, msgspec.json.encode(content)))
         except Indeterminate as error:
             raise Refused(str(error)) from error
 
-    async def _give_up(self, session: str) -> None:
+    async def _abandon_session(self, session: str) -> None:
         """Try to destroy a session. If that fails, its TTL ends it."""
         try:
             with auxiliary():
@@ -284,10 +286,10 @@ class ConsulKV:
 
     async def discover(self, service: str, index: int, wait: float) -> Versioned:
         path = f"/v1/health/service/{quote(service, safe='')}{self._query or '?'}&passing"
-        answer = checked(await self._client.request("GET", path + _until(index, wait)))
+        answer = checked(await self._client.request("GET", path + _format_blocking_query(index, wait)))
         found = msgspec.json.decode(answer.body)
         names = [one["Service"]["ID"].removeprefix(f"{service}-") for one in found]
-        return Versioned(names, _index(answer))
+        return Versioned(names, _parse_index(answer))
 
     async def nearest(self, service: str) -> tuple[str, list[str]]:
         path = f"/v1/query/{quote(service, safe='')}/execute"
@@ -310,7 +312,9 @@ class ConsulKV:
         known = {entry["Node"]: entry["Coord"] for there in maps for entry in there["Coordinates"]}
         here = known.get(self._name(node))
         places = [known.get(self._name(other)) for other in others]
-        return [0.0 if here is None or there is None else _seconds_between(here, there) for there in places]
+        return [
+            0.0 if here is None or there is None else _compute_round_trip(here, there) for there in places
+        ]
 
     async def scan(self, prefix: str) -> dict[str, Any]:
         separator = "&" if self._query else "?"
@@ -318,14 +322,14 @@ class ConsulKV:
         if answer.status == 404:
             return {}
         entries = msgspec.json.decode(checked(answer).body, type=list[dict[str, Any]])
-        return {entry["Key"]: _value(entry) for entry in entries}
+        return {entry["Key"]: _decode_value(entry) for entry in entries}
 
     async def read_all(self, keys: Sequence[str]) -> dict[str, Versioned]:
         answer = await self._transact([{"Verb": "get-or-empty", "Key": key} for key in keys], self._query)
         results = msgspec.json.decode(checked(answer).body)["Results"]
         entries = {entry["Key"]: entry for entry in (result["KV"] for result in results)}
         return {
-            key: Versioned(_value(entry) if entry["ModifyIndex"] else None, entry["ModifyIndex"])
+            key: Versioned(_decode_value(entry) if entry["ModifyIndex"] else None, entry["ModifyIndex"])
             for key, entry in entries.items()
         }
 
@@ -352,7 +356,7 @@ class ConsulKV:
         body = msgspec.json.encode([{"KV": operation} for operation in operations])
         return await self._client.request("PUT", f"/v1/txn{query}", body)
 
-    async def _entry(self, key: str, query: str) -> dict[str, Any] | None:
+    async def _fetch_entry(self, key: str, query: str) -> dict[str, Any] | None:
         answer = await self._client.request("GET", f"/v1/kv/{quote(key)}{query}")
         if answer.status == 404:
             return None
@@ -363,31 +367,31 @@ class ConsulKV:
         return msgspec.json.decode(answer.body, type=bool)
 
 
-def _until(index: int, wait: float) -> str:
+def _format_blocking_query(index: int, wait: float) -> str:
     """Return the query parameters of a blocking query, or none if `index` is 0."""
-    return f"&index={index}&wait={_milliseconds(wait)}" if index else ""
+    return f"&index={index}&wait={_format_duration(wait)}" if index else ""
 
 
-def _index(answer: Answer) -> int:
+def _parse_index(answer: Answer) -> int:
     return int(answer.headers.get("x-consul-index", 0))
 
 
-def _seconds_between(one: Mapping[str, Any], other: Mapping[str, Any]) -> float:
+def _compute_round_trip(one: Mapping[str, Any], other: Mapping[str, Any]) -> float:
     """Return the round-trip time between two coordinates, as `consul rtt` computes it (command/rtt)."""
     seconds: float = math.dist(one["Vec"], other["Vec"]) + one["Height"] + other["Height"]
     adjusted: float = seconds + one["Adjustment"] + other["Adjustment"]
     return adjusted if adjusted > 0 else seconds
 
 
-def _milliseconds(seconds: float) -> str:
+def _format_duration(seconds: float) -> str:
     return f"{seconds * 1000:.0f}ms"
 
 
-def _value(entry: dict[str, Any]) -> Any:
+def _decode_value(entry: dict[str, Any]) -> Any:
     return msgspec.json.decode(base64.b64decode(entry["Value"]))
 
 
-_NOT_HAPPENED: Sequence[str] = (
+_DEFINITE_ERRORS: Sequence[str] = (
     "No cluster leader",
     "No known Consul servers",
     "No path to datacenter",
@@ -408,7 +412,7 @@ def checked(answer: Answer, *, resent: bool = False) -> Answer:
     text = answer.text()
     proven = (
         300 <= answer.status < 500
-        or (answer.status == 500 and text.endswith(tuple(_NOT_HAPPENED)))
+        or (answer.status == 500 and text.endswith(tuple(_DEFINITE_ERRORS)))
         or (answer.status == 503 and text.endswith(_RATE_LIMITED))
     )
     raise (Refused if proven and not resent else Indeterminate)(f"{answer.status} {text}")

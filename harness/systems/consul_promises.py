@@ -15,26 +15,28 @@ from splitbrain.harness.systems import MembershipBounds, Options, Promise
 MANUAL = "docs/proconsul.md, Promises"
 
 
-def _page(path: str) -> str:
+def _build_url(path: str) -> str:
     return f"https://github.com/hashicorp/consul/blob/v1.15.4/website/content/{path}.mdx"
 
 
-CONSISTENCY = _page("api-docs/features/consistency")
-SESSIONS = _page("docs/dynamic-app-config/sessions")
-SEMAPHORES = _page("commands/lock")
+CONSISTENCY = _build_url("api-docs/features/consistency")
+SESSIONS = _build_url("docs/dynamic-app-config/sessions")
+SEMAPHORES = _build_url("commands/lock")
 
 _TRANSACTIONAL = ("append", "wr", "bank", "long-fork")
 
 _CONSUL_SOURCES: Mapping[str, str] = {
     **dict.fromkeys(("register", "set", "session", "cross-dc"), CONSISTENCY),
-    **dict.fromkeys(_TRANSACTIONAL, _page("api-docs/txn")),
+    **dict.fromkeys(_TRANSACTIONAL, _build_url("api-docs/txn")),
     **dict.fromkeys(("lock", "mutex", "leader", "leases", "gossip"), SESSIONS),
     "semaphore": SEMAPHORES,
-    "watch": _page("api-docs/features/blocking"),
-    "events": _page("commands/event"),
-    "services": f"{_page('docs/architecture/anti-entropy')} and {_page('api-docs/features/blocking')}",
-    "failover": _page("api-docs/query"),
-    "coordinates": _page("docs/architecture/coordinates"),
+    "watch": _build_url("api-docs/features/blocking"),
+    "events": _build_url("commands/event"),
+    "services": " and ".join(
+        map(_build_url, ("docs/architecture/anti-entropy", "api-docs/features/blocking"))
+    ),
+    "failover": _build_url("api-docs/query"),
+    "coordinates": _build_url("docs/architecture/coordinates"),
 }
 
 _ANYWHERE = ("register", "set", *_TRANSACTIONAL)
@@ -62,12 +64,14 @@ _TRANSACTIONS: Mapping[str, Promise] = {
 def of_proconsul(options: Options, bounds: MembershipBounds | None, window: float) -> dict[str, Promise]:
     """Return proconsul's promises. `bounds` is None if the gossip parameters are not the adapter's. `window`
     is the number of seconds by which a default read may be stale."""
-    return {name: replace(one, source=MANUAL) for name, one in _promises(options, bounds, window).items()}
+    return {
+        name: replace(one, source=MANUAL) for name, one in _build_promises(options, bounds, window).items()
+    }
 
 
 def of_consul(options: Options, bounds: MembershipBounds | None) -> dict[str, Promise]:
     """Return Consul's promises: proconsul's, without what Consul's documentation does not say."""
-    promised = _promises(options, bounds, None)
+    promised = _build_promises(options, bounds, None)
     if options.reads == "consistent" and options.datacenters == 1:
         promised["leases"] = Promise(
             "A session lasts for at least its TTL after each renewal. When it ends, its keys are deleted."
@@ -80,15 +84,19 @@ def of_consul(options: Options, bounds: MembershipBounds | None) -> dict[str, Pr
     if bounds is not None and "services" in promised:
         # Blocking health queries are answered from the agent's own view, even with `consistent`
         # (agent/rpcclient/health/health.go). Without that backend, the index may still go back.
-        said = f"{_discovery(bounds, fresh=False)} Answers may be stale, and their index may go back."
+        said = (
+            f"{_describe_discovery(bounds, fresh=False)} Answers may be stale, and their index may go back."
+        )
         promised["services"] = Promise(said, model="eventual")
     return {name: replace(one, source=_CONSUL_SOURCES[name]) for name, one in promised.items()}
 
 
-def _promises(options: Options, bounds: MembershipBounds | None, window: float | None) -> dict[str, Promise]:
-    promised = _of_keys(options, window)
+def _build_promises(
+    options: Options, bounds: MembershipBounds | None, window: float | None
+) -> dict[str, Promise]:
+    promised = _build_key_promises(options, window)
     if options.datacenters == 1:
-        return promised | ({} if bounds is None else _of_gossip(options, bounds))
+        return promised | ({} if bounds is None else _build_gossip_promises(options, bounds))
     reads = promised["register"]
     each = "This holds for each datacenter's keys, and for clients in any datacenter."
     promised = {name: promised[name] for name in _ANYWHERE}
@@ -104,8 +112,8 @@ def _promises(options: Options, bounds: MembershipBounds | None, window: float |
     return promised
 
 
-def _of_keys(options: Options, window: float | None) -> dict[str, Promise]:
-    reads = _reads(options, window)
+def _build_key_promises(options: Options, window: float | None) -> dict[str, Promise]:
+    reads = _build_read_promise(options, window)
     stale_sessions = Promise(
         "Any server answers from its own state, which only moves forward through one log. A session may miss "
         "its own writes.",
@@ -114,7 +122,7 @@ def _of_keys(options: Options, window: float | None) -> dict[str, Promise]:
     return {
         **dict.fromkeys(("register", "set"), reads),
         "session": stale_sessions if options.reads == "stale" else reads,
-        "watch": _with_order(
+        "watch": _add_index_order(
             options,
             "A blocking query is answered at the first version after its index, or when its wait is over.",
         ),
@@ -134,7 +142,7 @@ def _of_keys(options: Options, window: float | None) -> dict[str, Promise]:
     }
 
 
-def _reads(options: Options, window: float | None) -> Promise:
+def _build_read_promise(options: Options, window: float | None) -> Promise:
     if options.reads == "consistent":
         return Promise("Linearizable: each consistent read is confirmed with a quorum.")
     if options.reads == "stale":
@@ -149,24 +157,26 @@ def _reads(options: Options, window: float | None) -> Promise:
     )
 
 
-def _of_gossip(options: Options, bounds: MembershipBounds) -> dict[str, Promise]:
+def _build_gossip_promises(options: Options, bounds: MembershipBounds) -> dict[str, Promise]:
     return {
         "gossip": Promise(
             f"A dead agent is seen failed by all others within {bounds.detect:.1f} s, a live one never, and "
             f"all agents agree again within {bounds.converge:.1f} s after a heal."
         ),
         "events": Promise(f"An event reaches every agent within {bounds.spread:.1f} s, and none twice."),
-        "services": _with_order(options, _discovery(bounds, fresh=options.reads == "consistent")),
+        "services": _add_index_order(
+            options, _describe_discovery(bounds, fresh=options.reads == "consistent")
+        ),
     }
 
 
-def _discovery(bounds: MembershipBounds, *, fresh: bool) -> str:
+def _describe_discovery(bounds: MembershipBounds, *, fresh: bool) -> str:
     clients = "Clients" if fresh else "While all servers are within reach, clients"
     seconds = f"{bounds.discover:.1f} s"
     return f"{clients} find exactly the running instances, once {seconds} have passed without a change."
 
 
-def _with_order(options: Options, sentence: str) -> Promise:
+def _add_index_order(options: Options, sentence: str) -> Promise:
     """Return the promise of a blocking query, with what the read mode adds about its index."""
     order = {
         "consistent": "The index does not go back.",

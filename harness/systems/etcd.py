@@ -170,7 +170,7 @@ class Etcd(System):
             "permissions": PERMISSIONS,
             **({} if options.reads == "stale" else {"leases": LEASES}),
         }
-        unless = (UNSYNCED,) if any(map(_skips_fsync, configurations(options))) else ()
+        unless = (UNSYNCED,) if any(map(_is_fsync_disabled, configurations(options))) else ()
         return {workload: replace(promise, unless=unless) for workload, promise in promised.items()}
 
     def missing(self, options: Options) -> str | None:
@@ -212,7 +212,7 @@ class Etcd(System):
             await self._await_promotion(cluster, options)
 
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
-        async def not_ready(node: str) -> str:
+        async def explain_not_ready(node: str) -> str:
             kv = self._open(cluster, node, serializable=False)
             try:
                 await kv.read("ready")
@@ -220,7 +220,7 @@ class Etcd(System):
                 await kv.close()
             return ""
 
-        await await_nodes(cluster, timeout, not_ready)
+        await await_nodes(cluster, timeout, explain_not_ready)
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
         """Return whether every member votes and has caught up. It serves serializable reads before that."""
@@ -228,7 +228,7 @@ class Etcd(System):
             if self._learners:
                 await self._promote_learners(cluster, options)
             for node in options.nodes if options.reads == "stale" else ():
-                await self._ask(cluster, node, "kv/range", _ANY_KEY)
+                await self._request(cluster, node, "kv/range", _ANY_KEY)
         except _FAILURES:
             return False
         return not self._learners
@@ -244,16 +244,16 @@ class Etcd(System):
     async def leader(self, cluster: Cluster, options: Options) -> str | None:
         """Return the member that most members report as their leader."""
 
-        async def ask(node: str) -> tuple[str, str, str] | None:
+        async def fetch_status(node: str) -> tuple[str, str, str] | None:
             try:
                 async with asyncio.timeout(1):
-                    status = await self._ask(cluster, node, "maintenance/status", {})
+                    status = await self._request(cluster, node, "maintenance/status", {})
                 return node, status["header"]["member_id"], status.get("leader", "0")
             except (*_FAILURES, msgspec.DecodeError, KeyError):
                 return None
 
         nodes = [node for node in options.nodes if cluster.running(node)]
-        answers = [answer for answer in await asyncio.gather(*map(ask, nodes)) if answer is not None]
+        answers = [answer for answer in await asyncio.gather(*map(fetch_status, nodes)) if answer is not None]
         node_of = {member: node for node, member, _ in answers}
         called = [leader for _, _, leader in answers if leader in node_of]
         return node_of[max(called, key=called.count)] if called else None
@@ -265,16 +265,18 @@ class Etcd(System):
     async def operate(self, cluster: Cluster, options: Options, node: str, operation: str) -> None:
         match operation:
             case "compaction":  # at the newest revision, which another request may have compacted already
-                revision = (await self._ask(cluster, node, "kv/range", _ANY_KEY))["header"]["revision"]
+                revision = (await self._request(cluster, node, "kv/range", _ANY_KEY))["header"]["revision"]
                 try:
-                    await self._ask(cluster, node, "kv/compaction", {"revision": revision, "physical": True})
+                    await self._request(
+                        cluster, node, "kv/compaction", {"revision": revision, "physical": True}
+                    )
                 except Indeterminate as error:
                     if "has been compacted" not in str(error):
                         raise
             case "defragmentation":
-                await self._ask(cluster, node, "maintenance/defragment", {})
+                await self._request(cluster, node, "maintenance/defragment", {})
             case "snapshot":
-                await self._ask(cluster, node, "maintenance/snapshot", {}, decoded=False)
+                await self._request(cluster, node, "maintenance/snapshot", {}, decoded=False)
 
     # --- Reconfigurable
 
@@ -283,20 +285,22 @@ class Etcd(System):
         url = f"http://{cluster.address(node)}:{PEER_PORT}"
         async with asyncio.timeout(CHANGE_SECONDS):
             while (gone := (await self._list_members(cluster, others)).get(node)) is not None:
-                await self._attempt(cluster, others, "cluster/member/remove", {"ID": gone})
+                await self._try_change(cluster, others, "cluster/member/remove", {"ID": gone})
             await cluster.wipe(node)
             await cluster.write(node, STATE, b"existing")
             member = {"peerURLs": [url], "isLearner": next(self._joins_as_learner)}
             while node not in await self._list_members(cluster, others):
-                await self._attempt(cluster, others, "cluster/member/add", member)
+                await self._try_change(cluster, others, "cluster/member/add", member)
             if member["isLearner"]:
                 self._learners.add(node)
 
     async def is_whole(self, cluster: Cluster, options: Options) -> bool:
         for node in options.nodes:
-            await self._ask(cluster, node, "kv/range", _ANY_KEY)  # fails on a learner, and without a quorum
+            await self._request(
+                cluster, node, "kv/range", _ANY_KEY
+            )  # fails on a learner, and without a quorum
         members = await self._list_members(cluster, options.nodes)
-        states = [await self._ask(cluster, node, "maintenance/status", {}) for node in options.nodes]
+        states = [await self._request(cluster, node, "maintenance/status", {}) for node in options.nodes]
         applied = [int(state.get("raftAppliedIndex", 0)) for state in states]
         ours = [state["header"]["member_id"] for state in states]
         return set(ours) == set(members.values()) and max(applied) - min(applied) < BEHIND_MAX
@@ -309,16 +313,18 @@ class Etcd(System):
         if leader is None or node not in members:
             return False
         if leader != node:
-            await self._ask(cluster, leader, "maintenance/transfer-leadership", {"targetID": members[node]})
+            await self._request(
+                cluster, leader, "maintenance/transfer-leadership", {"targetID": members[node]}
+            )
         return True
 
     async def _promote_learners(self, cluster: Cluster, options: Options) -> None:
         """Try once to make each learner a voter. etcd refuses until the learner has caught up."""
-        for member in (await self._ask_any(cluster, options.nodes, "cluster/member/list", {}))["members"]:
+        for member in (await self._request_any(cluster, options.nodes, "cluster/member/list", {}))["members"]:
             if not member.get("isLearner"):
-                self._learners.discard(_node_of(cluster, member))
+                self._learners.discard(_find_node(cluster, member))
             elif leader := await self.leader(cluster, options):  # followers forward it without the token
-                await self._ask(cluster, leader, "cluster/member/promote", {"ID": member["ID"]})
+                await self._request(cluster, leader, "cluster/member/promote", {"ID": member["ID"]})
 
     async def _await_promotion(self, cluster: Cluster, options: Options) -> None:
         """Promote the learners before the next fault comes. After a timeout, `settled` tries again."""
@@ -353,27 +359,27 @@ class Etcd(System):
         if not cluster.running(node):
             return None
         try:
-            await self._ask(cluster, node, "kv/range", _ANY_KEY)
-            listed = await self._ask(cluster, node, "cluster/member/list", {})
+            await self._request(cluster, node, "kv/range", _ANY_KEY)
+            listed = await self._request(cluster, node, "cluster/member/list", {})
         except TimeoutError:
             return None
         except (Refused, Indeterminate):
             return False
         return len(listed["members"]) == len(options.nodes)
 
-    async def _attempt(self, cluster: Cluster, nodes: Sequence[str], what: str, request: Any) -> None:
+    async def _try_change(self, cluster: Cluster, nodes: Sequence[str], what: str, request: Any) -> None:
         """Request a membership change and ignore errors. The member list shows whether it succeeded."""
         try:
-            await self._ask_any(cluster, nodes, what, request)
+            await self._request_any(cluster, nodes, what, request)
         except _FAILURES:
             await asyncio.sleep(0.2)
 
     async def _list_members(self, cluster: Cluster, nodes: Sequence[str]) -> dict[str, str]:
         """Return the members' IDs by node."""
-        listed = await self._ask_any(cluster, nodes, "cluster/member/list", {})
-        return {_node_of(cluster, member): member["ID"] for member in listed["members"]}
+        listed = await self._request_any(cluster, nodes, "cluster/member/list", {})
+        return {_find_node(cluster, member): member["ID"] for member in listed["members"]}
 
-    async def _ask_any(self, cluster: Cluster, nodes: Sequence[str], what: str, request: Any) -> Any:
+    async def _request_any(self, cluster: Cluster, nodes: Sequence[str], what: str, request: Any) -> Any:
         """Send the request to the first member that serves a linearizable read, and so is up to date.
 
         Raises Refused if none does.
@@ -381,11 +387,11 @@ class Etcd(System):
         for node in nodes:
             if cluster.running(node):
                 with suppress(*_FAILURES):
-                    await self._ask(cluster, node, "kv/range", _ANY_KEY)
-                    return await self._ask(cluster, node, what, request)
+                    await self._request(cluster, node, "kv/range", _ANY_KEY)
+                    return await self._request(cluster, node, what, request)
         raise Refused("no member has a quorum")
 
-    async def _ask(
+    async def _request(
         self, cluster: Cluster, node: str, what: str, request: Any, *, decoded: bool = True
     ) -> Any:
         """Send one request as the administrator. A streamed response cannot be `decoded`."""
@@ -425,13 +431,13 @@ class Etcd(System):
             await kv.close()
         if options.adopted:  # its other clients keep changing the revision
             return keys
-        status = await self._ask(cluster, node, "kv/range", _ANY_KEY | {"serializable": True})
-        leases = (await self._ask(cluster, node, "lease/leases", {})).get("leases", ())
+        status = await self._request(cluster, node, "kv/range", _ANY_KEY | {"serializable": True})
+        leases = (await self._request(cluster, node, "lease/leases", {})).get("leases", ())
         state = {"(revision)": status["header"]["revision"], "(leases)": sorted(one["ID"] for one in leases)}
         # Versions hash differently, and the hash of an empty store depends on the progress of its compaction.
         if keys and not options.upgrade_to:
             with suppress(Expired):  # a 404: older gateways have no route to HashKV
-                hashed = await self._ask(cluster, node, "maintenance/hashkv", {})
+                hashed = await self._request(cluster, node, "maintenance/hashkv", {})
                 state["(hash)"] = f"{hashed.get('hash', 0)}, compacted at {hashed.get('compact_revision', 0)}"
         return keys | {name: Versioned(value, 0) for name, value in state.items()}
 
@@ -443,7 +449,7 @@ class Etcd(System):
         return 15.0
 
 
-def _node_of(cluster: Cluster, member: Mapping[str, Any]) -> str:
+def _find_node(cluster: Cluster, member: Mapping[str, Any]) -> str:
     """Return a listed member's node. It goes by the address: a member that has never run has no name."""
     nodes = {f"http://{cluster.address(node)}:{PEER_PORT}": node for node in cluster.nodes}
     return nodes[member["peerURLs"][0]]
@@ -454,7 +460,7 @@ def _format_flags(options: Options) -> dict[str, str]:
     return {f"--{name.lstrip('-')}": value for name, value in (options.extra or {}).items()}
 
 
-def _skips_fsync(options: Options) -> bool:
+def _is_fsync_disabled(options: Options) -> bool:
     """Return whether `unsafe-no-fsync` is on: as a flag of the agent, in its environment, or as a setting."""
     words = [*(options.agent or ()), *(f"{name}={value}" for name, value in _format_flags(options).items())]
     found = [re.fullmatch(r"(?:--?unsafe-no-fsync|ETCD_UNSAFE_NO_FSYNC)(?:=(.*))?", word) for word in words]

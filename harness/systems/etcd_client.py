@@ -47,7 +47,7 @@ class EtcdKV(EtcdPermissions):
         """The lease of each lock that this client has tried to take, by key."""
 
     async def read(self, key: str) -> Any:
-        found = await self._range({"key": encode(key)})
+        found = await self._read_range({"key": encode(key)})
         return found[key] if found else None
 
     async def write(self, key: str, value: Any) -> None:
@@ -67,7 +67,7 @@ class EtcdKV(EtcdPermissions):
         await self._call("kv/deleterange", {"key": encode(key)})
 
     async def scan(self, prefix: str) -> dict[str, Any]:
-        return await self._range(prefix_range(prefix))
+        return await self._read_range(prefix_range(prefix))
 
     async def read_all(self, keys: Sequence[str]) -> dict[str, Versioned]:
         ranges = [{"requestRange": {"key": encode(key), "serializable": self._serializable}} for key in keys]
@@ -112,12 +112,12 @@ class EtcdKV(EtcdPermissions):
             for (key, value), delete in zip(values.items(), deletes, strict=True)
             if value is not None or int(delete.get("deleted", 0))
         ]
-        return _revision(answer), changed
+        return _parse_revision(answer), changed
 
     async def read_at(self, prefix: str, revision: int | None) -> tuple[int, Mapping[str, Versioned]]:
         request = prefix_range(prefix) | {"revision": revision or 0, "serializable": self._serializable}
         answer = await self._call("kv/range", request)
-        return _revision(answer), _versioned(answer)
+        return _parse_revision(answer), _parse_items(answer)
 
     async def compact(self, revision: int) -> None:
         await self._call("kv/compaction", {"revision": revision})
@@ -132,13 +132,13 @@ class EtcdKV(EtcdPermissions):
         response = await watch.receive()
         if response.get("canceled") or not response.get("created"):
             raise Refused(f"the watch was not created: {response.get('cancel_reason', response)}")
-        return _revision(response)
+        return _parse_revision(response)
 
     async def request_progress(self) -> None:
-        self._current_watch().send({"progress_request": {}})
+        self._get_watch().send({"progress_request": {}})
 
     async def notifications(self, wait: float) -> Sequence[Mapping[str, Any]]:
-        watch = self._current_watch()
+        watch = self._get_watch()
         try:
             async with asyncio.timeout(wait):
                 responses = [await watch.receive()]
@@ -146,9 +146,9 @@ class EtcdKV(EtcdPermissions):
             return []
         while watch.has_response():
             responses.append(await watch.receive())
-        return [_notification(response) for response in responses]
+        return [_parse_notification(response) for response in responses]
 
-    def _current_watch(self) -> WatchStream:
+    def _get_watch(self) -> WatchStream:
         if self._watch is None:
             raise Refused(f"{NOT_SENT}: this client has no watch")
         return self._watch
@@ -162,14 +162,14 @@ class EtcdKV(EtcdPermissions):
 
     async def delete_prefix(self, prefix: str) -> tuple[int, Sequence[str]]:
         answer = await self._call("kv/deleterange", prefix_range(prefix) | {"prev_kv": True})
-        return _revision(answer), [decode(pair["key"]) for pair in answer.get("prev_kvs", ())]
+        return _parse_revision(answer), [decode(pair["key"]) for pair in answer.get("prev_kvs", ())]
 
     async def read_page(
         self, prefix: str, revision: int | None, limit: int
     ) -> tuple[int, Mapping[str, Versioned], int]:
         options = {"revision": revision or 0, "limit": limit, "serializable": self._serializable}
         answer = await self._call("kv/range", prefix_range(prefix) | options)
-        return _revision(answer), _versioned(answer), int(answer.get("count", 0))
+        return _parse_revision(answer), _parse_items(answer), int(answer.get("count", 0))
 
     # --- Leases
 
@@ -221,30 +221,30 @@ class EtcdKV(EtcdPermissions):
     async def everything(self) -> dict[str, Versioned]:
         """Return all keys with their versions. In etcd, the range from "\\0" to "\\0" selects all keys."""
         request = {"key": encode("\0"), "range_end": encode("\0"), "serializable": self._serializable}
-        return _versioned(await self._call("kv/range", request))
+        return _parse_items(await self._call("kv/range", request))
 
     async def close(self) -> None:
         self._close_watch()
         await self._gateway.close()
 
-    async def _range(self, request: dict[str, Any]) -> dict[str, Any]:
+    async def _read_range(self, request: dict[str, Any]) -> dict[str, Any]:
         answer = await self._call("kv/range", request | {"serializable": self._serializable})
         pairs: Sequence[dict[str, str]] = answer.get("kvs", ())
         return {decode(pair["key"]): _decode_value(pair) for pair in pairs}
 
 
-def _revision(response: Mapping[str, Any]) -> int:
+def _parse_revision(response: Mapping[str, Any]) -> int:
     return int(response["header"].get("revision", 0))
 
 
-def _versioned(response: Mapping[str, Any]) -> dict[str, Versioned]:
+def _parse_items(response: Mapping[str, Any]) -> dict[str, Versioned]:
     return {
         decode(pair["key"]): Versioned(_decode_value(pair), int(pair["mod_revision"]))
         for pair in response.get("kvs", ())
     }
 
 
-def _notification(response: Mapping[str, Any]) -> dict[str, Any]:
+def _parse_notification(response: Mapping[str, Any]) -> dict[str, Any]:
     """Translate a WatchResponse for `Revisioned.notifications`."""
     if oldest := int(response.get("compact_revision", 0)):
         return {"oldest": oldest}
@@ -257,7 +257,7 @@ def _notification(response: Mapping[str, Any]) -> dict[str, Any]:
         events.append([int(pair["mod_revision"]), decode(pair["key"]), value])
         if previous := event.get("prev_kv"):
             events[-1].append([_decode_value(previous), int(previous["mod_revision"])])
-    return {"events": events} if events else {"progress": _revision(response)}
+    return {"events": events} if events else {"progress": _parse_revision(response)}
 
 
 def _decode_value(pair: Mapping[str, str]) -> Any:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from splitbrain.harness.systems.search import SearchSpace, Setting
 
 
-def _graduated(name: str, *values: str) -> Setting:
+def _build_experimental_setting(name: str, *values: str) -> Setting:
     """Return a setting that is absent from some versions, and has the prefix `experimental-` in others."""
     return Setting(name, values, optional=True, aliases=(f"experimental-{name}",))
 
@@ -17,16 +17,16 @@ def _graduated(name: str, *values: str) -> Setting:
 SEARCH_SPACE = SearchSpace(
     settings=(
         Setting("snapshot-count", ("5", "50", "500")),
-        _graduated("snapshot-catchup-entries", "1", "10", "100"),
-        _graduated("compaction-batch-limit", "1", "10"),
+        _build_experimental_setting("snapshot-catchup-entries", "1", "10", "100"),
+        _build_experimental_setting("compaction-batch-limit", "1", "10"),
         Setting("backend-batch-limit", ("1", "10")),
         Setting("backend-batch-interval", ("1ms", "1s")),
-        _graduated("compaction-sleep-interval", "1ms", "50ms"),
+        _build_experimental_setting("compaction-sleep-interval", "1ms", "50ms"),
         Setting("auto-compaction-retention", ("2s",)),
-        _graduated("backend-bbolt-freelist-type", "array", "map"),
+        _build_experimental_setting("backend-bbolt-freelist-type", "array", "map"),
         Setting("pre-vote", ("true", "false")),
         Setting("initial-election-tick-advance", ("false",)),
-        _graduated("watch-progress-notify-interval", "100ms", "1s"),
+        _build_experimental_setting("watch-progress-notify-interval", "100ms", "1s"),
     ),
     nodes=(1, 3, 3, 3, 3, 5),
     moments={

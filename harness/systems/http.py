@@ -83,7 +83,7 @@ class HttpClient:
         connection = self._connection
         if connection is None or not connection.is_open():
             connection = self._connection = await self._connect()
-        return await connection.ask(head.encode() + b"\r\n" + body)
+        return await connection.send_request(head.encode() + b"\r\n" + body)
 
     async def _connect(self) -> _Connection:
         connection = _Connection(self._node)
@@ -125,12 +125,12 @@ class _Connection(asyncio.Protocol):
         """Return whether the connection is not known to be closed."""
         return self._transport is not None and not self._transport.is_closing()
 
-    async def ask(self, request: bytes) -> Answer:
+    async def send_request(self, request: bytes) -> Answer:
         """Send the request and wait for its response. Raises Indeterminate."""
         if self._answer is not None:
             raise RuntimeError("one request at a time")
         assert self._transport is not None
-        self._expect()
+        self._reset_response()
         answer: asyncio.Future[Answer] = self._loop.create_future()
         self._answer = answer
         self._transport.write(request)
@@ -146,7 +146,7 @@ class _Connection(asyncio.Protocol):
         if self._transport is not None:
             self._transport.abort()
 
-    def _expect(self) -> None:
+    def _reset_response(self) -> None:
         """Reset the state for the next response."""
         self._bytes, self._status, self._keep_alive = 0, 0, False
         self._headers, self._body = {}, []
@@ -206,7 +206,7 @@ class _Connection(asyncio.Protocol):
     def on_message_complete(self) -> None:
         assert self._answer is not None
         if self._status < 200:  # "100 Continue" and the like: the final response follows
-            self._expect()
+            self._reset_response()
             return
         self._keep_alive = self._parser.should_keep_alive()
         if not self._answer.done():  # the caller may have just cancelled it

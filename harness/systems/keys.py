@@ -15,7 +15,7 @@ import msgspec
 
 from splitbrain.harness.history import Versioned
 
-_NAMING_A_KEY = (
+_SINGLE_KEY_METHODS = (
     "read",
     "write",
     "cas",
@@ -48,7 +48,7 @@ _NAMING_A_KEY = (
     "committed_offset",
 )
 """The client methods (`harness.systems.clients`) whose first argument is a key or another shared name."""
-_NAMING_KEYS = ("scan", "read_all", "write_all", "perform", "events")
+_MULTI_KEY_METHODS = ("scan", "read_all", "write_all", "perform", "events")
 """The client methods that take or return several keys."""
 
 
@@ -57,36 +57,40 @@ class Below:
 
     def __init__(self, prefix: str, client: Any) -> None:
         self._client = client
-        below = _Below(prefix, client)
-        for name in _NAMING_A_KEY:
+        below = _MultiKeyMethods(prefix, client)
+        for name in _SINGLE_KEY_METHODS:
             if hasattr(client, name):
-                setattr(self, name, _below(prefix, getattr(client, name)))
-        vars(self).update({name: getattr(below, name) for name in _NAMING_KEYS if hasattr(client, name)})
+                setattr(self, name, _prefix_first_argument(prefix, getattr(client, name)))
+        vars(self).update(
+            {name: getattr(below, name) for name in _MULTI_KEY_METHODS if hasattr(client, name)}
+        )
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._client, name)
 
 
-def _below(prefix: str, method: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
+def _prefix_first_argument(
+    prefix: str, method: Callable[..., Awaitable[Any]]
+) -> Callable[..., Awaitable[Any]]:
     async def call(key: str, *others: Any) -> Any:
         return await method(prefix + key, *others)
 
     return call
 
 
-class _Below:
+class _MultiKeyMethods:
     def __init__(self, prefix: str, client: Any) -> None:
         self._prefix = prefix
         self._client = client
 
     async def scan(self, prefix: str) -> dict[str, Any]:
-        return self._without(await self._client.scan(self._prefix + prefix))
+        return self._remove_prefix(await self._client.scan(self._prefix + prefix))
 
     async def read_all(self, keys: Sequence[str]) -> dict[str, Versioned]:
-        return self._without(await self._client.read_all([self._prefix + key for key in keys]))
+        return self._remove_prefix(await self._client.read_all([self._prefix + key for key in keys]))
 
     async def write_all(self, values: Mapping[str, Any], versions: Mapping[str, int]) -> bool:
-        done: bool = await self._client.write_all(self._with(values), self._with(versions))
+        done: bool = await self._client.write_all(self._add_prefix(values), self._add_prefix(versions))
         return done
 
     async def perform(self, micros: list[list[Any]]) -> list[list[Any]]:
@@ -97,10 +101,10 @@ class _Below:
         names: list[str] = await self._client.events()
         return [name.removeprefix(self._prefix) for name in names if name.startswith(self._prefix)]
 
-    def _with(self, named: Mapping[str, Any]) -> dict[str, Any]:
+    def _add_prefix(self, named: Mapping[str, Any]) -> dict[str, Any]:
         return {self._prefix + key: value for key, value in named.items()}
 
-    def _without(self, named: Mapping[str, Any]) -> dict[str, Any]:
+    def _remove_prefix(self, named: Mapping[str, Any]) -> dict[str, Any]:
         return {key.removeprefix(self._prefix): value for key, value in named.items()}
 
 

@@ -82,22 +82,28 @@ class Maelstrom(System):
         await cluster.write(node, "relay.py", inspect.getsource(relay).encode())
 
     async def start(self, cluster: Cluster, options: Options, node: str) -> None:
-        hub, home = self._hub_of(cluster, options), cluster.home(node)
+        hub, home = self._get_hub(cluster, options), cluster.home(node)
         addresses = {name: cluster.address(one) for one, name in hub.names.items()}
         settings = json.dumps({"node": hub.names[node], "addresses": addresses})
-        command = [*cluster.python(node), "-S", f"{home}/relay.py", settings, *_absolute(options.agent or [])]
+        command = [
+            *cluster.python(node),
+            "-S",
+            f"{home}/relay.py",
+            settings,
+            *_make_paths_absolute(options.agent or []),
+        ]
         await cluster.start(node, command, {"DATA_DIR": f"{home}/data"})
         hub.started(node)
 
     async def await_ready(self, cluster: Cluster, options: Options, timeout: float) -> None:
-        async def not_ready(node: str) -> str:
-            self._hub_of(cluster, options).check_ready(node)
+        async def explain_not_ready(node: str) -> str:
+            self._get_hub(cluster, options).check_ready(node)
             return ""
 
         try:
-            await await_nodes(cluster, min(timeout, INIT_SECONDS + len(cluster.nodes)), not_ready)
+            await await_nodes(cluster, min(timeout, INIT_SECONDS + len(cluster.nodes)), explain_not_ready)
         except SetupError as error:
-            raise SetupError(self._hub_of(cluster, options).explain(str(error))) from error
+            raise SetupError(self._get_hub(cluster, options).explain(str(error))) from error
 
     def is_serving_despite(self, error: str, *, starting_for: float = 0.0) -> bool:
         """Return whether the error shows a serving node.
@@ -111,7 +117,7 @@ class Maelstrom(System):
         return found[1] in lasting or starting_for > ELECTION_SECONDS
 
     async def kv(self, cluster: Cluster, options: Options, node: str) -> Any:
-        return Client(self._hub_of(cluster, options), node)
+        return Client(self._get_hub(cluster, options), node)
 
     def recovery_bound(self, options: Options) -> float:
         return 10.0
@@ -119,13 +125,13 @@ class Maelstrom(System):
     def steps(self) -> Sequence[Mapping[str, Any]]:
         return () if self._hub is None else self._hub.journal.steps()
 
-    def _hub_of(self, cluster: Cluster, options: Options) -> Hub:
+    def _get_hub(self, cluster: Cluster, options: Options) -> Hub:
         if self._hub is None or self._hub.cluster is not cluster:
             self._hub = Hub(cluster, Settings.of(options.extra))
         return self._hub
 
 
-def _absolute(command: Sequence[str]) -> list[str]:
+def _make_paths_absolute(command: Sequence[str]) -> list[str]:
     """Make the file names in a command such as `ruby node.rb` absolute, since a node runs in another
     directory."""
     return [os.path.abspath(word) if os.path.isfile(word) else word for word in command]

@@ -23,7 +23,7 @@ class Client:
     def __init__(self, hub: Hub, node: str) -> None:
         self._hub, self._node, self._name = hub, node, next(hub.clients)
 
-    async def _ask(self, type_: str, returns: tuple[str, Any] | None = None, /, **fields: Any) -> Any:
+    async def _request(self, type_: str, returns: tuple[str, Any] | None = None, /, **fields: Any) -> Any:
         """Send one request, and return the reply's field whose name and type `returns` gives.
 
         Raises Refused or Indeterminate, depending on an error's code, and SetupError for a malformed reply.
@@ -32,7 +32,7 @@ class Client:
         if reply.get("type") == "error":
             code = reply.get("code")
             text = f"error {code}: {reply.get('text', '')}"
-            raise _Definite(text, Code(code)) if code in list(Code) else Indeterminate(text)
+            raise _DefiniteError(text, Code(code)) if code in list(Code) else Indeterminate(text)
         if reply.get("type") != f"{type_}_ok":
             mistake = f"its type must be {type_}_ok or error"
         elif returns is None:
@@ -48,10 +48,10 @@ class Client:
         raise self._hub.reject(f"{self._node} answered `{type_}` with `{excerpt(reply)}`: {mistake}")
 
     async def echo(self, text: str) -> Any:
-        return await self._ask("echo", ("echo", Any), echo=text)
+        return await self._request("echo", ("echo", Any), echo=text)
 
     async def generate(self, name: str) -> Any:
-        id_ = await self._ask("generate", ("id", Any))
+        id_ = await self._request("generate", ("id", Any))
         if id_ is None:  # in a history that means "no id", and the checker would pass over it
             raise self._hub.reject(f"{self._node} answered `generate` with the id null")
         return id_
@@ -60,24 +60,24 @@ class Client:
 
     async def write(self, key: str, value: Any) -> None:
         if not key.startswith("set/"):
-            await self._ask("write", key=_number(key), value=value)
+            await self._request("write", key=_parse_key_number(key), value=value)
         elif self._hub.settings.set == "g-set":
-            await self._ask("add", element=value)
+            await self._request("add", element=value)
         else:
-            await self._ask("broadcast", message=value)
+            await self._request("broadcast", message=value)
 
     async def scan(self, prefix: str) -> dict[str, Any]:
         broadcast = self._hub.settings.set == "broadcast"
         if broadcast:  # a run begins with a read of every node
             await self._hub.introduce(self._node)
         # Go encodes a nil slice as null.
-        elements = await self._ask("read", ("messages" if broadcast else "value", list[int] | None))
+        elements = await self._request("read", ("messages" if broadcast else "value", list[int] | None))
         return {f"{prefix}{one}": one for one in elements or ()}
 
     async def read(self, key: str) -> Any:
         try:
-            return await self._ask("read", ("value", Any), key=_number(key))
-        except _Definite as error:
+            return await self._request("read", ("value", Any), key=_parse_key_number(key))
+        except _DefiniteError as error:
             if error.code == Code.KEY_DOES_NOT_EXIST:
                 return None
             raise
@@ -86,8 +86,8 @@ class Client:
         if old is None:
             raise Refused(f"{NOT_SENT}: Maelstrom's cas needs a key that exists")
         try:
-            await self._ask("cas", key=_number(key), **{"from": old, "to": new})
-        except _Definite as error:
+            await self._request("cas", key=_parse_key_number(key), **{"from": old, "to": new})
+        except _DefiniteError as error:
             if error.code == Code.NOT_SUPPORTED:
                 raise Refused(UNSUPPORTED) from error
             if error.code in (Code.KEY_DOES_NOT_EXIST, Code.PRECONDITION_FAILED):
@@ -98,14 +98,14 @@ class Client:
     # --- Counters and transactions
 
     async def add(self, key: str, amount: int) -> None:
-        await self._ask("add", delta=amount)
+        await self._request("add", delta=amount)
 
     async def count(self, key: str) -> Any:
-        return await self._ask("read", ("value", int))
+        return await self._request("read", ("value", int))
 
     async def perform(self, micros: list[list[Any]]) -> list[list[Any]]:
-        asked = [(f, _number(key), value) for f, key, value in micros]
-        done = await self._ask("txn", ("txn", list[tuple[str, int, Any]]), txn=asked)
+        asked = [(f, _parse_key_number(key), value) for f, key, value in micros]
+        done = await self._request("txn", ("txn", list[tuple[str, int, Any]]), txn=asked)
         if [(f, key, None if f == "r" else value) for f, key, value in done] != asked:
             raise self._hub.reject(
                 f"{self._node} answered the transaction {asked} with other operations: {done}"
@@ -115,30 +115,32 @@ class Client:
     # --- Logs
 
     async def send(self, key: str, message: Any) -> Any:
-        return await self._ask("send", ("offset", int), key=key, msg=message)
+        return await self._request("send", ("offset", int), key=key, msg=message)
 
     async def poll(self, key: str, offset: int) -> list[tuple[int, Any]]:
         logs = dict[str, list[tuple[int, Any]] | None] | None
-        return (await self._ask("poll", ("msgs", logs), offsets={key: offset}) or {}).get(key) or []
+        return (await self._request("poll", ("msgs", logs), offsets={key: offset}) or {}).get(key) or []
 
     async def commit_offset(self, key: str, offset: int) -> None:
-        await self._ask("commit_offsets", offsets={key: offset})
+        await self._request("commit_offsets", offsets={key: offset})
 
     async def committed_offset(self, key: str) -> Any:
-        offsets = await self._ask("list_committed_offsets", ("offsets", dict[str, int] | None), keys=[key])
+        offsets = await self._request(
+            "list_committed_offsets", ("offsets", dict[str, int] | None), keys=[key]
+        )
         return (offsets or {}).get(key)
 
     async def close(self) -> None:
         """Do nothing: the hub owns the connection."""
 
 
-class _Definite(Refused):
+class _DefiniteError(Refused):
     def __init__(self, text: str, code: Code) -> None:
         super().__init__(text)
         self.code = code
 
 
-def _number(key: str) -> int:
+def _parse_key_number(key: str) -> int:
     """Convert a key such as "r7" to the integer that Maelstrom's programs expect. Only probes have no
     number."""
     digits = re.search(r"\d+$", key)

@@ -74,7 +74,7 @@ class Hub:
         if node in self._attending:
             self._attending[node].cancel()
         self._processes[node] = process = _Process()
-        self._attending[node] = asyncio.create_task(self._attend(node, process))
+        self._attending[node] = asyncio.create_task(self._keep_connected(node, process))
 
     def check_ready(self, node: str) -> None:
         """Raise Refused if the node takes no requests, and SetupError if a program broke the protocol."""
@@ -107,16 +107,16 @@ class Hub:
 
     # --- The connection to a process
 
-    async def _attend(self, node: str, process: _Process) -> None:
+    async def _keep_connected(self, node: str, process: _Process) -> None:
         try:
             while self.cluster.running(node):
                 with suppress(OSError):  # the relay does not listen yet, or has ended
-                    await self._converse(node, process, *await _connect(self.cluster, node))
+                    await self._serve_connection(node, process, *await _connect(self.cluster, node))
                 await asyncio.sleep(_RETRY_SECONDS)
         except InjectionError:
             pass  # the cluster is closed
 
-    async def _converse(
+    async def _serve_connection(
         self, node: str, process: _Process, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
         process.writer = writer
@@ -126,7 +126,7 @@ class Hub:
         try:
             with closing(writer):
                 while (line := await reader.readline()).endswith(b"\n"):
-                    self._hear(node, process, msgspec.convert(json.loads(line), Report))
+                    self._handle_report(node, process, msgspec.convert(json.loads(line), Report))
         finally:
             process.writer = None
             initializing.cancel()
@@ -182,7 +182,7 @@ class Hub:
         if (writer := self._processes[node].writer) is not None:
             writer.write(f"{id_} {json.dumps(message)}\n".encode())
 
-    def _hear(self, node: str, process: _Process, report: Report) -> None:
+    def _handle_report(self, node: str, process: _Process, report: Report) -> None:
         if report.mistake:
             self.reject(f"{node} printed {report.mistake}")
             return

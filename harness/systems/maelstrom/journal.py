@@ -68,18 +68,18 @@ class Journal:
 
     def steps(self) -> list[dict[str, Any]]:
         """Return the messages in time order, with the fields of `protocol.Step`."""
-        steps = sorted(self._steps(), key=lambda step: step["at"])
+        steps = sorted(self._build_steps(), key=lambda step: step["at"])
         if steps:
             steps[0]["left_out"] = self._left_out
         return steps
 
-    def _steps(self) -> Iterator[dict[str, Any]]:
+    def _build_steps(self) -> Iterator[dict[str, Any]]:
         for id_, (moment, sender, to, says) in self._sent.items():
-            at, delivery = _seconds(moment), self._delivered.get(id_)
-            arrived = None if delivery is None else max(at, _seconds(delivery))
+            at, delivery = _to_hub_time(moment), self._delivered.get(id_)
+            arrived = None if delivery is None else max(at, _to_hub_time(delivery))
             yield {"at": at, "node": sender, "to": to, "about": "message", "says": says, "arrived": arrived}
 
 
-def _seconds(moment: Moment) -> float:
+def _to_hub_time(moment: Moment) -> float:
     clock, at = moment
     return at + clock.offset

@@ -63,7 +63,7 @@ def excerpt(body: dict[str, Any]) -> str:
     return " ".join(filter(None, parts))
 
 
-class _OverLimit(Exception):
+class _LimitExceeded(Exception):
     """The program's output exceeds a limit. The text completes "n1 printed ..."."""
 
 
@@ -99,7 +99,7 @@ class Relay:
         with closing(peers), closing(hub):
             try:
                 await self._read_output(self._program.stdout)
-            except _OverLimit as error:
+            except _LimitExceeded as error:
                 self._mistake = str(error)
                 self._report(id="", mistake=self._mistake)
                 while await self._program.stdout.read(1 << 20):
@@ -113,7 +113,9 @@ class Relay:
                 line = await output.readline()
             except ValueError:
                 limit = f"{LINE_MAX >> 20} MiB"
-                raise _OverLimit(f"a line over the limit of {limit}: write one message per line") from None
+                raise _LimitExceeded(
+                    f"a line over the limit of {limit}: write one message per line"
+                ) from None
             if not line:
                 return
             self._route(line)
@@ -130,10 +132,10 @@ class Relay:
             if to not in self._addresses:
                 _check_nesting(body)
         except RecursionError:
-            raise _OverLimit(f"a message that is nested over the limit of {NESTING_MAX} levels") from None
+            raise _LimitExceeded(f"a message that is nested over the limit of {NESTING_MAX} levels") from None
         except (ValueError, KeyError, TypeError) as error:
             if type(error) is ValueError:  # not one of its subclasses, which are syntax errors
-                raise _OverLimit("a number over the limit of 4,300 digits: send it as a string") from None
+                raise _LimitExceeded("a number over the limit of 4,300 digits: send it as a string") from None
             if line.strip():
                 _warn(f"ignored a line that is no message with dest and body; log to stderr: {line[:500]!r}")
             return

@@ -54,8 +54,8 @@ class Services:
             return {"type": "ts_ok", "ts": next(self._times)}
         store = self._stores.get(service)
         if store is None or kind not in ("read", "write", "cas"):
-            return _error(Code.NOT_SUPPORTED, f"{service} knows no {kind!r}")
-        return store.serve(node, _canonical(body.get("key")), body)
+            return _build_error(Code.NOT_SUPPORTED, f"{service} knows no {kind!r}")
+        return store.serve(node, _canonicalize(body.get("key")), body)
 
 
 def _apply(body: _Fields, value: Any) -> tuple[_Fields, Any]:
@@ -65,20 +65,20 @@ def _apply(body: _Fields, value: Any) -> tuple[_Fields, Any]:
         return {"type": "write_ok"}, body.get("value")
     if value is _MISSING:
         if kind == "read" or not body.get("create_if_not_exists"):
-            return _error(Code.KEY_DOES_NOT_EXIST, "key does not exist"), _MISSING
+            return _build_error(Code.KEY_DOES_NOT_EXIST, "key does not exist"), _MISSING
     elif kind == "read":
         return {"type": "read_ok", "value": value}, _MISSING
-    elif (current := _canonical(value)) != (expected := _canonical(body.get("from"))):
-        return _error(Code.PRECONDITION_FAILED, f"current value {current} is not {expected}"), _MISSING
+    elif (current := _canonicalize(value)) != (expected := _canonicalize(body.get("from"))):
+        return _build_error(Code.PRECONDITION_FAILED, f"current value {current} is not {expected}"), _MISSING
     return {"type": "cas_ok"}, body.get("to")
 
 
-def _canonical(value: Any) -> str:
+def _canonicalize(value: Any) -> str:
     """Return a text that is equal for equal values. Unlike in Python, `true` is not 1."""
     return json.dumps(value, sort_keys=True)
 
 
-def _error(code: Code, text: str) -> _Fields:
+def _build_error(code: Code, text: str) -> _Fields:
     return {"type": "error", "code": code, "text": text}
 
 
@@ -123,7 +123,7 @@ class _Sequential(_Linearizable):
         self._seen[node] = self._random.randint(oldest, self._writes)
         value = self._find(key, self._seen[node])
         reply, written = _apply(body, value)
-        if written is not _MISSING and (value is _MISSING or _canonical(written) != _canonical(value)):
+        if written is not _MISSING and (value is _MISSING or _canonicalize(written) != _canonicalize(value)):
             reply = self._execute(key, body, self._writes)
             self._seen[node] = self._writes
         return reply

@@ -45,12 +45,12 @@ class Settings(msgspec.Struct, frozen=True):
         """Return each node's neighbours, for the `topology` message."""
         found: dict[str, list[str]] = {name: [] for name in names}
         for low, high in combinations(range(len(names)), 2):
-            if self._linked(low, high, len(names)):
+            if self._are_neighbours(low, high, len(names)):
                 found[names[low]].append(names[high])
                 found[names[high]].append(names[low])
         return found
 
-    def _linked(self, low: int, high: int, count: int) -> bool:
+    def _are_neighbours(self, low: int, high: int, count: int) -> bool:
         match self.topology:
             case "total":
                 return True

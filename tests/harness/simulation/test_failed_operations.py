@@ -100,7 +100,7 @@ def test_an_event_whose_response_is_lost_has_an_unknown_outcome(monkeypatch):
         ("lock", "acquire", "applied it as log entry"),
         ("lock", "release", "applied it as log entry"),
         ("semaphore", "enter", "applied it as log entry"),
-        ("leader", "_renewed", "n1 renewed the session"),
+        ("leader", "_renew_session", "n1 renewed the session"),
         ("events", "fire", "n1 delivered the event"),
         ("services", "register", " registered "),
         ("services", "deregister", " deregistered "),
@@ -111,7 +111,7 @@ def test_an_adapter_that_denies_an_effect_is_found(play, monkeypatch, workload, 
 
     async def denying(self, *arguments):
         result = await honest(self, *arguments)
-        if method == "_renewed" and result is None:
+        if method == "_renew_session" and result is None:
             return
         raise Refused("denied")
 

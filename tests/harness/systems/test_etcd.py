@@ -27,7 +27,7 @@ class Booting(Etcd):
     def __init__(self) -> None:
         self.known = {node: [0, 4, 5] for node in NODES}
 
-    async def _ask(
+    async def _request(
         self, cluster: Cluster, node: str, what: str, request: Any, *, decoded: bool = True
     ) -> Any:
         if self.known[node][0] == 0:
