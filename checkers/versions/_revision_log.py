@@ -300,7 +300,8 @@ class Log:
         elif write.revision is None:
             self._place(write, change.revision, witness)
         elif write.revision != change.revision:
-            first = self._changes.get((write.revision, change.key), change).witness
+            known = self._changes.get((write.revision, change.key))
+            first = known.witness if known is not None and known.value == change.value else write.call
             text = f"{write.call} has revision {write.revision}, but {witness} shows {change}"
             # If one node shows both revisions, the nodes do not merely number their writes differently.
             is_repeated = change.revision > write.revision and first.shares_node(witness)

@@ -30,7 +30,9 @@ class EtcdPermissions:
         await self._gateway.call("auth/enable", {})
 
     async def add_user(self, user: str) -> None:
-        await self._ensure("user/add", {"name": user, "password": PASSWORD}, "already exists")
+        # Some versions discard the password of a request without options.
+        request = {"name": user, "password": PASSWORD, "options": {"no_password": False}}
+        await self._ensure("user/add", request, "already exists")
 
     async def remove_user(self, user: str) -> None:
         await self._ensure("user/delete", {"name": user}, "user name not found")

@@ -41,11 +41,12 @@ def page(revision, limit, count, **items):
     return "read", "", {"revision": None, "limit": limit}, "ok", result
 
 
-def check(operations, fresh=True, dense=False, node=None):
+def check(operations, fresh=True, dense=False, nodes=()):
     """Check operations that run one after another."""
     ops = []
     for number, (f, key, argument, outcome, result) in enumerate(operations):
         process = WATCHER if f in ("watch", "poll") else number
+        node = nodes[number] if nodes else None
         ops.append(Op(len(ops), len(ops) * 10**9, "invoke", process, f, key, argument, node=node))
         ops.append(Op(len(ops), len(ops) * 10**9, outcome, process, f, key, result, node=node))
     return Revisions(fresh, dense).check(History(ops))
@@ -118,7 +119,13 @@ def test_an_anomaly_is_found_and_named(kind, operations):
     ],
 )
 def test_a_node_that_contradicts_itself_has_a_symptom_of_its_own(kind, operations):
-    assert [one.kind for one in check(operations, node="n1").evidence] == [kind]
+    assert [one.kind for one in check(operations, nodes=["n1"] * 4).evidence] == [kind]
+
+
+def test_nodes_that_number_a_write_differently_have_not_repeated_it():
+    operations = [write(2, b=2), write(2, a=1), read(3, prefix="a", a=(1, 3))]
+    kinds = [one.kind for one in check(operations, nodes=["n1", "n1", "n2"]).evidence]
+    assert "inconsistent-revision" in kinds and "repeated-write" not in kinds
 
 
 def test_a_gap_in_dense_revisions_needs_a_crashed_write():
