@@ -1,21 +1,21 @@
-"""What a queue did with what was put in: lost, delivered twice, out of order, out of nowhere.
+"""Checks a queue for elements that are lost, duplicated, reordered or invented.
 
 Verifies
     from operations `enqueue` (an element), `dequeue` (an element, or null of an empty queue) and `drain` (all
     elements that were left), for each key by itself:
-    - no element is a *phantom*: what is delivered had been asked to be put in before the delivery ended, and
-      not refused;
-    - no element is *duplicated*: delivered more often than it was put in (unless at-least-once);
+    - no element is a *phantom*: a delivered element has an enqueue that began before the delivery ended, and
+      that did not fail;
+    - no element is *duplicated*: delivered more often than it was enqueued (unless at-least-once);
     - no element is *lost*: acknowledged and never delivered, although the queue was found empty by an
       operation that began after the acknowledgement (unless at-most-once);
-    - no element is *reordered* (with `order`): delivered only after one that was put in later, by the same
+    - no element is *reordered* (with `order`): delivered only after one that was enqueued later, by the same
       producer or by any.
 Does not verify
-    that some order explains all of it: `--model=queue` of `checkers.linearizability` does. That a queue was
-    not empty when it was found so.
+    that one order explains the history: `--model=queue` of `checkers.linearizability` does. Nor that a
+    queue which was found empty was empty.
 Crashed operations
-    A crashed enqueue may have put its element in, or not: it is *recovered* if it is delivered, and never
-    lost. A crashed dequeue may have taken one element: so many of those that are missing do not count as
+    A crashed enqueue may have stored its element or not: it is *recovered* if it is delivered, and never
+    lost. A crashed dequeue may have taken one element: that many missing elements do not count as
     lost. One that ends with the value `{"received": x}` got x and no other element: x is not lost, and is no
     duplicate if it comes again. A crashed drain may have taken any: then nothing is lost for certain.
     Missing elements make the verdict unknown if the queue was never found empty after them, or if crashed
@@ -53,7 +53,8 @@ _Ints = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True)
 class Delivery:
-    """The checker. `guarantee`: what is promised of each element; `order`: what is promised of several."""
+    """The checker of a queue. `guarantee` is the promise for each element, and `order` that for their
+    order."""
 
     guarantee: Guarantee = "exactly-once"
     order: Order = "none"
@@ -68,7 +69,7 @@ class Delivery:
         rows = np.flatnonzero(known[operations.f])
         rows = rows[np.argsort(operations.key[rows], kind="stable")]
         _, first = np.unique(operations.key[rows], return_index=True)
-        queues = [_Queue(history, mine, self.order) for mine in np.split(rows, first)[1:]]
+        queues = [_Queue(history, selected, self.order) for selected in np.split(rows, first)[1:]]
         counts: Counter[str] = Counter()
         for queue in queues:
             counts.update(queue.counts)
@@ -84,8 +85,8 @@ class Delivery:
         elif counts["missing"] and self.guarantee != "at-most-once":
             validities.append("unknown")
             summary = (
-                f"Nobody knows whether {counts['missing']} of {counts['acknowledged']} acknowledged elements "
-                f"are lost: {counts['not looked for']} of them were put in after the queue was last found "
+                f"{counts['missing']} of {counts['acknowledged']} acknowledged elements are missing, and may "
+                f"be lost: {counts['not looked for']} of them were put in after the queue was last found "
                 f"empty (a final drain is missing), and dequeues of unknown outcome may have taken the rest."
             )
         else:
@@ -110,7 +111,7 @@ class Delivery:
 
 
 def delivery(promises: str) -> Delivery:
-    """The checker for promises like "at-least-once,producer", in any order. Raises ValueError."""
+    """Return the checker for promises such as "at-least-once,producer", in any order. Raises ValueError."""
     guarantee: Guarantee = "exactly-once"
     order: Order = "none"
     for promise in filter(None, promises.split(",")):
@@ -139,7 +140,7 @@ _COUNTS = (
 
 
 class _Queue:
-    """One queue by elements. Rows are positions in `History.operations`."""
+    """The operations on one queue, indexed by element. A row is a position in `History.operations`."""
 
     def __init__(self, history: History, rows: _Ints, order: Order) -> None:
         from splitbrain.checkers.linearizability.monitors._values import ids_of  # numba takes long to import
@@ -159,13 +160,13 @@ class _Queue:
         self.take_row = np.repeat(rows[done], [len(elements) for elements in delivered])
         found_empty = drains | np.array([result is None for result in results], np.bool_)
         self.empty_row = rows[done][found_empty]
-        """Those after which the queue had been empty."""
+        """The operations that found the queue empty."""
         doubtful = history.results(operations.take(rows[(f == "dequeue") & (outcome >= INFO)]))
         received = [one["received"] for one in doubtful if isinstance(one, dict) and "received" in one]
         self.crashed = len(doubtful) - len(received)
         """Dequeues that may have taken one unknown element each."""
-        self.unclear = bool(((f == "drain") & (outcome >= INFO)).any())
-        """Whether anything may have been taken."""
+        self.has_crashed_drain = bool(((f == "drain") & (outcome >= INFO)).any())
+        """Whether a crashed drain may have taken any element."""
 
         values = history.arguments(operations.take(self.put_row))
         values += [element for elements in delivered for element in elements]
@@ -174,22 +175,22 @@ class _Queue:
         ids = ids_of(values)
         self.elements = int(ids.max(initial=-1)) + 1
         self.values = [values[at] for at in np.unique(ids, return_index=True)[1].tolist()]
-        """By element."""
+        """The value of each element."""
         self.put, self.taken = ids[: len(self.put_row)], ids[len(self.put_row) : certain]
-        """The element that each enqueue puts in, that each delivery delivers; a drain is several."""
+        """The element of each enqueue, and of each delivery. A drain is several deliveries."""
         self.received = np.bincount(ids[certain:], minlength=self.elements)
         """By element, how often it reached a client whose acknowledgement is in doubt."""
         self.acknowledged = operations.outcome[self.put_row] == OK
 
-    # What follows is by element.
+    # The arrays below are indexed by element.
 
     @cached_property
     def attempts(self) -> _Ints:
         return np.bincount(self.put, minlength=self.elements)
 
     @cached_property
-    def supply(self) -> _Ints:
-        """How often it was acknowledged."""
+    def acknowledgements(self) -> _Ints:
+        """Return how often each element was acknowledged."""
         return np.bincount(self.put[self.acknowledged], minlength=self.elements)
 
     @cached_property
@@ -198,12 +199,12 @@ class _Queue:
 
     @cached_property
     def begun_at(self) -> _Ints:
-        """When somebody first tried to put it in."""
+        """Return the event at which each element's first enqueue began."""
         return self._first(self.put, self.history.operations.invoke[self.put_row])
 
     @cached_property
-    def asked_at(self) -> _Ints:
-        """When the first began that got it."""
+    def requested_at(self) -> _Ints:
+        """Return the event at which the first operation that delivered each element began."""
         return self._first(self.taken, self.history.operations.invoke[self.take_row])
 
     @cached_property
@@ -217,13 +218,13 @@ class _Queue:
 
     @cached_property
     def missing(self) -> _Ints:
-        """How often it was acknowledged and not delivered."""
-        missing: _Ints = np.maximum(self.supply - self.deliveries - self.received, 0)
+        """Return each element's number of acknowledgements without a delivery."""
+        missing: _Ints = np.maximum(self.acknowledgements - self.deliveries - self.received, 0)
         return missing
 
     @cached_property
     def looked_for(self) -> NDArray[np.bool_]:
-        """Whether the queue was found empty after it was acknowledged."""
+        """Return for each element whether the queue was found empty after its acknowledgement."""
         operations = self.history.operations
         known_at = np.full(self.elements, -1, np.int64)
         np.maximum.at(
@@ -244,31 +245,34 @@ class _Queue:
 
     @cached_property
     def overtaken(self) -> _Ints:
-        """Elements delivered after one that was put in later. Those put in more than once are left out."""
+        """Return the elements that were delivered after one enqueued later. Ignores those enqueued several
+        times."""
         operations = self.history.operations
-        mine = np.flatnonzero(((self.attempts == 1) & (self.deliveries > 0))[self.put])
-        rows, element = self.put_row[mine], self.put[mine]
+        selected = np.flatnonzero(((self.attempts == 1) & (self.deliveries > 0))[self.put])
+        rows, element = self.put_row[selected], self.put[selected]
         producer = operations.process[rows] * (self.order == "producer")
         by_producer = np.lexsort((operations.invoke[rows], producer))
         rows, element, producer = rows[by_producer], element[by_producer], producer[by_producer]
-        # Each producer's moments in a range of their own, so that all can be looked at together.
+        # Give each producer its own range of event numbers, so that one sweep covers all producers.
         base = producer * (len(self.history) + 1)
         earliest = np.minimum.accumulate((base + self.delivered_at[element])[::-1])[::-1]
         earliest = np.append(earliest, np.iinfo(np.int64).max)
         finish = operations.complete[rows]
         following = np.searchsorted(base + operations.invoke[rows], base + finish)
         crashed = operations.outcome[rows] >= INFO
-        late: _Ints = element[~crashed & (earliest[following] < base + self.asked_at[element])]
+        late: _Ints = element[~crashed & (earliest[following] < base + self.requested_at[element])]
         return late
 
     @cached_property
     def lost(self) -> int:
-        """How many are missing, were looked for, and cannot all have been taken by dequeues that crashed."""
-        return 0 if self.unclear else max(int(self.missing[self.looked_for].sum()) - self.crashed, 0)
+        """Return how many elements were missing from an empty queue, less one for each crashed dequeue."""
+        return (
+            0 if self.has_crashed_drain else max(int(self.missing[self.looked_for].sum()) - self.crashed, 0)
+        )
 
     @property
     def seconds(self) -> NDArray[np.float64]:
-        """From the first try to put an element in until it was delivered."""
+        """Return the time from each element's enqueue to its delivery."""
         once = (self.attempts == 1) & (self.deliveries > 0)
         time = self.history.time
         seconds: NDArray[np.float64] = (time[self.delivered_at[once]] - time[self.begun_at[once]]) / 1e9
@@ -276,7 +280,9 @@ class _Queue:
 
     @property
     def counts(self) -> dict[str, int]:
-        recovered = np.minimum(self.attempts - self.supply, np.maximum(self.deliveries - self.supply, 0))
+        recovered = np.minimum(
+            self.attempts - self.acknowledgements, np.maximum(self.deliveries - self.acknowledgements, 0)
+        )
         return {
             "attempted": len(self.put_row),
             "acknowledged": int(self.acknowledged.sum()),
@@ -307,28 +313,28 @@ class _Queue:
         taken, puts = self._takes(one)[0], self._puts(one)
         why = "it was never enqueued"
         if puts:
-            why = f"that was enqueued only later: {self._say(puts[0])}"
-        return self._evidence("phantom", f"{self._say(taken)}, but {why}", [taken, *puts], elements)
+            why = f"that was enqueued only later: {self._describe(puts[0])}"
+        return self._evidence("phantom", f"{self._describe(taken)}, but {why}", [taken, *puts], elements)
 
     def _lost(self, elements: _Ints) -> Evidence:
         one = int(elements[0])
         puts, takes = self._puts(one), self._takes(one)
         empty = int(self.empty_row[np.argmax(self.history.operations.invoke[self.empty_row])])
-        said = f"{self._say(puts[-1])} and it was never delivered, though later {self._say(empty)}"
+        text = f"{self._describe(puts[-1])} and it was never delivered, though later {self._describe(empty)}"
         if self.crashed:
-            said += (
+            text += (
                 f"; this applies to {int(self.missing[elements].sum())} elements, and only {self.crashed} "
                 "dequeues of unknown outcome can have taken one each"
             )
-        return self._evidence("lost", said, [*puts, *takes, empty], elements)
+        return self._evidence("lost", text, [*puts, *takes, empty], elements)
 
     def _duplicated(self, elements: _Ints) -> Evidence:
         one = int(elements[0])
         puts, takes = self._puts(one), self._takes(one)
-        said = f"{' and '.join(map(self._say, takes[:3]))}, but it was enqueued " + (
+        text = f"{' and '.join(map(self._describe, takes[:3]))}, but it was enqueued " + (
             "once" if len(puts) == 1 else f"{len(puts)} times"
         )
-        return self._evidence("duplicated", said, [*puts, *takes], elements)
+        return self._evidence("duplicated", text, [*puts, *takes], elements)
 
     def _reordered(self, elements: _Ints) -> Evidence:
         operations = self.history.operations
@@ -341,37 +347,37 @@ class _Queue:
             takes = self._takes(early)
             if takes and operations.complete[takes[0]] < operations.invoke[take]:
                 other = self._puts(early)[0]
-                said = (
-                    f"{self._say(take)} after {self._say(takes[0])}, but it was enqueued first: "
-                    f"{self._say(put)} before {self._say(other)}"
+                text = (
+                    f"{self._describe(take)} after {self._describe(takes[0])}, but it was enqueued first: "
+                    f"{self._describe(put)} before {self._describe(other)}"
                 )
-                return self._evidence("reordered", said, [put, other, takes[0], take], elements)
+                return self._evidence("reordered", text, [put, other, takes[0], take], elements)
         raise AssertionError("an element was overtaken by none")
 
     def _puts(self, element: int) -> list[int]:
         return [int(row) for row in self.put_row[self.put == element]]
 
     def _takes(self, element: int) -> list[int]:
-        """The first to complete comes first."""
+        """Return the rows that delivered the element, in order of completion."""
         rows = self.take_row[self.taken == element]
         return [int(row) for row in rows[np.argsort(self.history.operations.complete[rows], kind="stable")]]
 
-    def _say(self, row: int) -> str:
+    def _describe(self, row: int) -> str:
         return describe.describe(self.history, row)
 
-    def _evidence(self, kind: str, said: str, rows: Iterable[int], elements: _Ints) -> Evidence:
+    def _evidence(self, kind: str, text: str, rows: Iterable[int], elements: _Ints) -> Evidence:
         more = f" ({len(elements) - 1} more elements likewise)" if len(elements) > 1 else ""
         rows = sorted(set(rows))
         key = self.history.keys[int(self.history.operations.key[rows[0]])]
         where = "" if key is None else f" on key {key}"
         return Evidence(
             kind=describe.slug(kind),
-            summary=f"{kind.capitalize()}{where}: {said}{more}.",
+            summary=f"{kind.capitalize()}{where}: {text}{more}.",
             operations=describe.events(self.history, rows),
             key=key,
             details={
                 "kind": kind,
                 "elements": [self.values[element] for element in elements[:100].tolist()],
-                "operations": [self._say(row) for row in rows],
+                "operations": [self._describe(row) for row in rows],
             },
         )

@@ -128,13 +128,19 @@ class _Log:
         self.at = {record.offset: record for record in reversed(self.sends + self.polled)}
 
     def anomalies(self) -> Iterator[_Anomaly]:
-        for find in (self._identities, self._orders, self._skips, self._commits, self._losses):
+        for find in (
+            self._find_conflicts,
+            self._find_disorder,
+            self._find_skips,
+            self._find_early_commits,
+            self._find_losses,
+        ):
             yield from find()
 
     def unread(self) -> int:
         return len({one.message for one in self.sends} - {one.message for one in self.polled})
 
-    def _identities(self) -> Iterator[_Anomaly]:
+    def _find_conflicts(self) -> Iterator[_Anomaly]:
         first: dict[Any, _Record] = {}
         seen: set[tuple[int, Any]] = set()
         for record in self.sends + self.polled:
@@ -150,7 +156,7 @@ class _Log:
             if (other := first.setdefault(record.message, record)).offset != record.offset:
                 yield _conflict("duplicate", other, record)
 
-    def _orders(self) -> Iterator[_Anomaly]:
+    def _find_disorder(self) -> Iterator[_Anomaly]:
         last: dict[int | str, _Record] = {}
         for send in self.sends:
             process = send.witness.begun.process
@@ -163,7 +169,7 @@ class _Log:
                 text = f"{poll} asked from offset {start}, and got the offsets {value_text(offsets)}"
                 yield _Anomaly("nonmonotonic poll", text, (poll,))
 
-    def _skips(self) -> Iterator[_Anomaly]:
+    def _find_skips(self) -> Iterator[_Anomaly]:
         known = sorted(self.at)
         for poll, records in self.polls:
             start, shown = poll.ended.value["from"], {record.offset for record in records}
@@ -175,7 +181,7 @@ class _Log:
                     yield _Anomaly("skipped message", text, (missed.witness, poll))
                     break
 
-    def _commits(self) -> Iterator[_Anomaly]:
+    def _find_early_commits(self) -> Iterator[_Anomaly]:
         known, polled = sorted(self.at), -1
         for one in self.done:
             if one.begun.f == "poll":
@@ -187,7 +193,7 @@ class _Log:
                     text = f"{missed}; no client had polled it, but {one} went on at offset {one.ended.value}"
                     yield _Anomaly("early commit", text, (missed.witness, one))
 
-    def _losses(self) -> Iterator[_Anomaly]:
+    def _find_losses(self) -> Iterator[_Anomaly]:
         known: dict[Any, _Record] = {}
         for record in sorted(self.sends + self.polled, key=lambda one: one.witness.ended.index):
             known.setdefault(record.message, record)

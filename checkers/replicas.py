@@ -1,16 +1,15 @@
-"""Whether all nodes ended with the same: after the last heal each was asked for its own copy of everything.
+"""Checks that all replicas are equal at the end of a run, when each node has returned its own copy.
 
 Verifies
-    that the copies were equal, values and versions, at some moment after the system had recovered and its
-    clients had ended. Copies that still differ when the system's bound for its recovery is over will never be
-    equal: some node holds what others have lost, or never got.
+    that the copies were equal in values and versions at some moment after the system had recovered and its
+    clients had stopped. Copies that still differ after the system's recovery bound count as diverged.
 Does not verify
-    that the copies are right: if all nodes lose a write, they agree. Nor what they had during the run.
+    that the copies are right: nodes that all lose a write still agree. Nor the copies during the run.
 Algorithm and source
-    The run compares them (`harness/run/replicas.py`) and records the differences alone; they are read here.
-    TigerBeetle's simulator compares its replicas' storage in the same way (src/simulator.zig).
+    The run compares the copies (`harness/run/replicas.py`) and records only the differences, which this
+    checker reads. TigerBeetle's simulator compares its replicas' storage in the same way (src/simulator.zig).
 Complexity
-    O(what the nemesis did + differences).
+    O(nemesis operations + differences).
 
 The comparison is the completion of `compare-copies`: `{"nodes": [...], "keys": 1204, "waited": 0.0,
 "silent": {node: why}, "differing": 3, "differences": {key: {node: [value, version]}}}`.
@@ -31,7 +30,7 @@ _EVIDENCE_MAX = 5
 
 @dataclass(frozen=True, slots=True)
 class Replicas:
-    """The checker."""
+    """The checker of the recorded comparison."""
 
     @property
     def name(self) -> str:
@@ -62,11 +61,11 @@ class Replicas:
                 evidence=[
                     Evidence(
                         kind="diverged",
-                        summary=_difference(key, nodes, had),
+                        summary=_difference(key, nodes, copies),
                         key=key,
                         operations=[completed.index],
                     )
-                    for key, had in list(value["differences"].items())[:_EVIDENCE_MAX]
+                    for key, copies in list(value["differences"].items())[:_EVIDENCE_MAX]
                 ],
                 details={**details, "keys that differ": differing, "differences": value["differences"]},
             )
@@ -89,20 +88,20 @@ class Replicas:
         )
 
 
-def _difference(key: str, nodes: Sequence[str], had: Mapping[str, Any]) -> str:
-    """ "r3 is 17 (version 120) on n1 n2 n4, and 12 (version 99) on n5."."""
+def _difference(key: str, nodes: Sequence[str], copies: Mapping[str, Any]) -> str:
+    """Describe a key's values: "Key r3 is 17 (version 120) on n1 n2, and 12 (version 99) on n3." """
     groups: defaultdict[str, list[str]] = defaultdict(list)
     for node in nodes:
-        if node not in had:  # it is of another datacenter
+        if node not in copies:  # the node is in another datacenter
             continue
-        value, version = had[node]
+        value, version = copies[node]
         if value is None:
             text = "missing"
         else:
             text = str(value) if len(str(value)) <= 60 else f"{str(value)[:60]}…"
             text += f" (version {version})" if version else ""
         groups[text].append(node)
-    told = [f"{text} on {' '.join(names)}" for text, names in groups.items()]
-    if len(told) == 1:  # they differ beyond what is shown
-        told = [f"{told[0]}, but not the same"]
-    return f"Key {key} is {', and '.join(told)}."
+    phrases = [f"{text} on {' '.join(names)}" for text, names in groups.items()]
+    if len(phrases) == 1:  # the values differ only in the part that is cut off
+        phrases = [f"{phrases[0]}, but not the same"]
+    return f"Key {key} is {', and '.join(phrases)}."

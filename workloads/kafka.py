@@ -1,7 +1,7 @@
-"""Append-only logs, as Kafka's partitions: producers send, consumers poll from an offset and commit it.
+"""Append-only logs like Kafka's partitions: producers send, and consumers poll from an offset and commit it.
 
-Each client keeps its position in each log. Now and then it resumes from the committed offset, as a consumer
-does that takes over from another. At the end every client reads every log from its start.
+Each client keeps its position in each log. Sometimes it resumes from the committed offset, like a consumer
+that takes over from another. At the end every client reads every log from its start.
 
 Source: Maelstrom's kafka workload, which is Jepsen's without transactions.
 """

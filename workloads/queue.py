@@ -1,6 +1,6 @@
-"""A queue: every element that was acknowledged comes out again, and no other one.
+"""A queue that delivers every acknowledged element, and no other.
 
-Clients put elements in and take elements out. At the end all take what is left: what is missing then is lost.
+Clients enqueue and dequeue. At the end they drain the queue, and an element that is still missing is lost.
 
 Source: Jepsen's total-queue workload.
 """
@@ -25,13 +25,14 @@ from splitbrain.workloads._checkers import common_checkers
 
 QUEUE = "queue"
 ENQUEUES_PER_DEQUEUE = 2
-"""The queue grows, so that there is something that can be lost."""
+"""The queue grows, so that a fault has elements to lose."""
 BACKLOG_SECONDS = 15.0
-"""It stops growing when the final drain would take this long: the run limits the time for that."""
+"""The queue stops growing when the final drain would take this long, because the final phase has a time
+limit."""
 
 
 class Queue(Workload):
-    """Nothing acknowledged is lost."""
+    """No acknowledged element is lost."""
 
     name = "queue"
     models = frozenset(
@@ -44,7 +45,7 @@ class Queue(Workload):
     """The default is "at-least-once". A guarantee may come with an order: "exactly-once,producer"."""
 
     def generator(self, test: Test) -> Source:
-        return _in_and_out(BACKLOG_SECONDS * test.rate)
+        return _operations(BACKLOG_SECONDS * test.rate)
 
     def final_generator(self, test: Test) -> Source:
         return gen.each_thread(Emptying())
@@ -60,7 +61,7 @@ class Queue(Workload):
         return Linearizable("queue") if model == "linearizable" else delivery(model), *common_checkers(test)
 
 
-def _in_and_out(backlog_max: float) -> Iterator[Operation]:
+def _operations(backlog_max: float) -> Iterator[Operation]:
     backlog = 0
     for element in itertools.count():
         yield Operation("enqueue", element, QUEUE)
@@ -71,7 +72,7 @@ def _in_and_out(backlog_max: float) -> Iterator[Operation]:
 
 
 class Emptying(msgspec.Struct, frozen=True):
-    """Take elements until there is none."""
+    """A generator that dequeues until the queue is empty."""
 
     waiting: bool = False
     over: bool = False
