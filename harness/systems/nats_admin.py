@@ -235,7 +235,7 @@ class Admin:
             if _node_of(group.get("leader", "")) != other:
                 return False
             if all(peer["name"] != name for peer in group.get("replicas", ())):
-                return group["cluster_size"] == len(others)
+                return int(group["cluster_size"]) == len(others)
             async with self._connect(other, is_admin=True) as client:
                 await client.request("$JS.API.SERVER.REMOVE", {"peer": name})
             return False

@@ -145,7 +145,7 @@ class _Channel:
 
         response = self._response = asyncio.get_running_loop().create_future()
         try:
-            method(callback=lambda result: response.done() or response.set_result(result))
+            method(callback=lambda result: None if response.done() else response.set_result(result))
         except AMQPError as error:
             self._on_close(None, error)
         return await response
