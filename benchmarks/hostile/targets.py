@@ -19,7 +19,7 @@ from splitbrain.impl.acl import policy
 from splitbrain.impl.acl.config import AclConfig, Secrets
 from splitbrain.impl.config import HttpConfig
 from splitbrain.impl.features import TABLES, snapshot
-from splitbrain.impl.features.integrity import contradiction
+from splitbrain.impl.features.integrity import find_inconsistency
 from splitbrain.impl.formats import snapshot_archive
 from splitbrain.impl.server.frames import RAFT, RPC
 
@@ -66,7 +66,7 @@ class Target:
         assert sandbox.agent._driver is not None
         tables = sandbox.agent._driver.machine.store.tables
         rows = {table.schema.name: {table.schema.key(row): row for row in table} for table in tables}
-        assert not contradiction(rows), contradiction(rows)
+        assert not find_inconsistency(rows), find_inconsistency(rows)
         sandbox.stop()
         Sandbox(sandbox.disk, **self.settings).stop()
 

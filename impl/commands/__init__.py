@@ -22,15 +22,15 @@ from splitbrain.impl.commands._base import (
     NO_SUCH_COMMAND,
     NOT_DONE,
     Command,
-    HelpWanted,
-    Refused,
-    WrongCommand,
-    complain,
-    say,
+    CommandFailed,
+    HelpRequested,
+    InvalidUsage,
+    print_error,
+    print_line,
 )
 
 
-def commands(word: str = "") -> dict[str, Command]:
+def load_commands(word: str = "") -> dict[str, Command]:
     """Return the commands whose first word is `word`, or all commands, by name."""
     stem = word.replace("-", "_")
     modules = (one.name for one in pkgutil.iter_modules(__path__) if not one.name.startswith("_"))
@@ -47,35 +47,36 @@ def main(arguments: Sequence[str]) -> int:
     """Run the command that the arguments name, and return its exit code."""
     words = ["version"] if arguments in (["-v"], ["-version"], ["--version"]) else list(arguments)
     if not words or words[0] in HELP or words[0] == "help":
-        (say if words else complain)(_listed(commands(), ""))
+        (print_line if words else print_error)(_format_command_list(load_commands(), ""))
         return DONE if words else NO_SUCH_COMMAND
-    known = commands(words[0])
+    known = load_commands(words[0])
     # Match the longest name: both "operator" and "operator raft" are commands.
     for size in range(len(words), 0, -1):
         command = known.get(" ".join(words[:size]))
         if command is not None:
             return _run(command, words[size:])
-    complain(f"There is no command {words[0]!r}.\n\n{_listed(commands(), '')}")
+    print_error(f"There is no command {words[0]!r}.\n\n{_format_command_list(load_commands(), '')}")
     return NO_SUCH_COMMAND
 
 
 def _run(command: Command, arguments: Sequence[str]) -> int:
     flags = arguments[: arguments.index("--")] if "--" in arguments else arguments
     if command.run is None:
-        usage = f"{command.usage()}\n\n{_listed(commands(command.name.partition(' ')[0]), command.name)}"
+        subcommands = _format_command_list(load_commands(command.name.partition(" ")[0]), command.name)
+        usage = f"{command.usage()}\n\n{subcommands}"
         asked = bool(HELP & set(flags))
-        (say if asked else complain)(usage)
+        (print_line if asked else print_error)(usage)
         return DONE if asked else NOT_DONE
     try:
-        return command.run(command.given(arguments)) or DONE
-    except HelpWanted:
-        say(command.usage())
+        return command.run(command.parse_arguments(arguments)) or DONE
+    except HelpRequested:
+        print_line(command.usage())
         return DONE
-    except WrongCommand as error:
-        complain(f"{error}\n\nSee: proconsul {command.name} -help")
+    except InvalidUsage as error:
+        print_error(f"{error}\n\nSee: proconsul {command.name} -help")
         return NOT_DONE
-    except Refused as error:
-        complain(str(error))
+    except CommandFailed as error:
+        print_error(str(error))
         return NOT_DONE
     except BrokenPipeError:  # the reader closed the pipe, as in `proconsul kv get -recurse | head`
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
@@ -84,7 +85,7 @@ def _run(command: Command, arguments: Sequence[str]) -> int:
         return 130  # the shell's convention for SIGINT
 
 
-def _listed(known: dict[str, Command], group: str) -> str:
+def _format_command_list(known: dict[str, Command], group: str) -> str:
     """Format the direct subcommands of `group` for the help text, one per line."""
     inner = {
         name: command for name, command in known.items() if name.rpartition(" ")[0] == group and name != group

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
-from splitbrain.impl.commands._base import FORMAT, Command, Flag, Given, Refused, say
+from splitbrain.impl.commands._base import FORMAT, Arguments, Command, CommandFailed, Flag, print_line
 from splitbrain.impl.commands._client import Client
 
 KNOWN = {
@@ -25,73 +25,77 @@ KNOWN = {
 LISTS = {"token": "tokens", "policy": "policies", "role": "roles"}
 
 META = Flag("meta", "Show the hash of the content and the Raft indexes, too.", False)
-SHOWN = (META, FORMAT)
+OUTPUT_FLAGS = (META, FORMAT)
 
 Result = TypeVar("Result")
 
-Thing = dict[str, Any]
+AclObject = dict[str, Any]
 
 
-def group(name: str, summary: str) -> Command:
+def command_group(name: str, summary: str) -> Command:
     return Command(name, summary)
 
 
-def trying(what: str, do: Callable[[], Result]) -> Result:
-    """Call `do` and return its result. If it raises Refused, prefix the message with `what`."""
+def with_error_prefix(what: str, do: Callable[[], Result]) -> Result:
+    """Call `do` and return its result. If it raises CommandFailed, prefix the message with `what`."""
     try:
         return do()
-    except Refused as error:
-        raise Refused(f"{what}: {error}") from error
+    except CommandFailed as error:
+        raise CommandFailed(f"{what}: {error}") from error
 
 
-def whole_id(client: Client, kind: str, part: str) -> str:
-    """Expand an id prefix or a built-in name to the full id. Raises Refused unless exactly one id matches."""
+def expand_id(client: Client, kind: str, part: str) -> str:
+    """Expand an id prefix or a built-in name to the full id. Raises CommandFailed unless exactly one id
+    matches."""
     known = KNOWN.get(kind, {}).get(part)
     if known is not None or len(part) == 36:
         return known or part
     id_name = "AccessorID" if kind == "token" else "ID"
-    ids = [one[id_name] for one in client.ask("GET", f"/v1/acl/{LISTS[kind]}")]
+    ids = [one[id_name] for one in client.request_json("GET", f"/v1/acl/{LISTS[kind]}")]
     found = [id_ for id_ in ids if id_.startswith(part)]
     if len(found) > 1:
-        raise Refused(f"Partial {kind} ID is not unique")
+        raise CommandFailed(f"Partial {kind} ID is not unique")
     if not found:
-        raise Refused(f"No such {kind} ID with prefix: {part}")
+        raise CommandFailed(f"No such {kind} ID with prefix: {part}")
     return str(found[0])
 
 
-def named_id(client: Client, kind: str, given: Given) -> str:
-    """Return the id of the policy or role that `-id` or `-name` selects. Raises Refused if there is none."""
+def resolve_id(client: Client, kind: str, given: Arguments) -> str:
+    """Return the id of the policy or role that `-id` or `-name` selects. Raises CommandFailed if there is
+    none."""
     if not (given["id"] or given["name"]):
-        raise Refused("Must specify either the -id or -name parameters")
+        raise CommandFailed("Must specify either the -id or -name parameters")
 
     def find() -> str:
         if given["id"]:
-            return whole_id(client, kind, given["id"])
-        found = client.find(f"/v1/acl/{kind}/name/{given['name']}")
+            return expand_id(client, kind, given["id"])
+        found = client.get_or_none(f"/v1/acl/{kind}/name/{given['name']}")
         if found is None:
-            raise Refused(f"No such {kind} with name {given['name']}")
+            raise CommandFailed(f"No such {kind} with name {given['name']}")
         return str(found["ID"])
 
-    return trying(f"Error determining {kind} ID", find)
+    return with_error_prefix(f"Error determining {kind} ID", find)
 
 
-def deletion(kind: str) -> Callable[[Given], None]:
+def make_delete_command(kind: str) -> Callable[[Arguments], None]:
     """Return the implementation of `acl KIND delete`."""
 
-    def delete(given: Given) -> None:
-        given.only(0)
+    def delete(given: Arguments) -> None:
+        given.require_positional(0)
         client = Client(given)
-        id_ = named_id(client, kind, given)
-        trying(f'Error deleting {kind} "{id_}"', lambda: client.ask("DELETE", f"/v1/acl/{kind}/{id_}"))
-        say(f'{kind.capitalize()} "{id_}" deleted successfully')
+        id_ = resolve_id(client, kind, given)
+        with_error_prefix(
+            f'Error deleting {kind} "{id_}"', lambda: client.request_json("DELETE", f"/v1/acl/{kind}/{id_}")
+        )
+        print_line(f'{kind.capitalize()} "{id_}" deleted successfully')
 
     return delete
 
 
-def content(source: str) -> str:
+def read_text_argument(source: str) -> str:
     """Return an argument's text: from a file for `@FILE`, from standard input for `-`, or else as given.
 
-    Raises Refused if the file cannot be read.
+    Raises CommandFailed if the file cannot be read.
     """
     if source == "-":
         return sys.stdin.read()
@@ -100,41 +104,42 @@ def content(source: str) -> str:
     try:
         return Path(source[1:]).read_text()
     except (OSError, UnicodeDecodeError) as error:
-        raise Refused(f"Failed to read file: {error}") from error
+        raise CommandFailed(f"Failed to read file: {error}") from error
 
 
 # --- Parsing links and identities
 
 
-def linked(client: Client, kind: str, given: Given, prefix: str = "") -> list[Thing]:
-    """Return the links that the flags `-KIND-id` and `-KIND-name` give. Raises Refused for an unknown id."""
+def parse_links(client: Client, kind: str, given: Arguments, prefix: str = "") -> list[AclObject]:
+    """Return the links that the flags `-KIND-id` and `-KIND-name` give. Raises CommandFailed for an unknown
+    id."""
     links = [{"Name": name} for name in given[f"{prefix}{kind}-name"]]
     for part in given[f"{prefix}{kind}-id"]:
         try:
-            links.append({"ID": whole_id(client, kind, part)})
-        except Refused as error:
-            raise Refused(f"Error resolving {kind} ID {part}: {error}") from error
+            links.append({"ID": expand_id(client, kind, part)})
+        except CommandFailed as error:
+            raise CommandFailed(f"Error resolving {kind} ID {part}: {error}") from error
     return links
 
 
-def service_identities(texts: Sequence[str]) -> list[Thing]:
-    """Parse values of the form SERVICE or SERVICE:DATACENTER1,DATACENTER2. Raises Refused."""
-    found: list[Thing] = []
+def parse_service_identities(texts: Sequence[str]) -> list[AclObject]:
+    """Parse values of the form SERVICE or SERVICE:DATACENTER1,DATACENTER2. Raises CommandFailed."""
+    found: list[AclObject] = []
     for text in texts:
         name, colon, datacenters = text.partition(":")
         if not name or (colon and not datacenters):
-            raise Refused(f'Malformed -service-identity argument: "{text}"')
+            raise CommandFailed(f'Malformed -service-identity argument: "{text}"')
         found.append({"ServiceName": name, **({"Datacenters": datacenters.split(",")} if colon else {})})
     return found
 
 
-def node_identities(texts: Sequence[str]) -> list[Thing]:
-    """Parse values of the form NODE:DATACENTER. Raises Refused."""
+def parse_node_identities(texts: Sequence[str]) -> list[AclObject]:
+    """Parse values of the form NODE:DATACENTER. Raises CommandFailed."""
     found = []
     for text in texts:
         name, _, datacenter = text.partition(":")
         if not name or not datacenter or ":" in datacenter:
-            raise Refused(f'Malformed -node-identity argument: "{text}"')
+            raise CommandFailed(f'Malformed -node-identity argument: "{text}"')
         found.append({"NodeName": name, "Datacenter": datacenter})
     return found
 
@@ -157,21 +162,21 @@ def identity_flags(prefix: str = "") -> tuple[Flag, Flag]:
 # --- Output
 
 
-def show(given: Given, value: Any, pretty: Callable[[Any, bool], Iterator[str]]) -> None:
+def show(given: Arguments, value: Any, pretty: Callable[[Any, bool], Iterator[str]]) -> None:
     """Print `value` as JSON or, by default, as the lines that `pretty` yields."""
-    if given.json():
-        say(json.dumps(value, indent=4, ensure_ascii=False))
+    if given.is_json_format():
+        print_line(json.dumps(value, indent=4, ensure_ascii=False))
     else:
-        say("\n".join(pretty(value, given["meta"] if "meta" in given.flags else False)))
+        print_line("\n".join(pretty(value, given["meta"] if "meta" in given.flags else False)))
 
 
-def about_meta(thing: Mapping[str, Any], width: int) -> Iterator[str]:
+def format_meta(thing: Mapping[str, Any], width: int) -> Iterator[str]:
     yield f"{'Hash:':<{width}}{base64.b64decode(thing['Hash']).hex()}"
     yield f"{'Create Index:':<{width}}{thing['CreateIndex']}"
     yield f"{'Modify Index:':<{width}}{thing['ModifyIndex']}"
 
 
-def about_links(thing: Mapping[str, Any]) -> Iterator[str]:
+def format_links(thing: Mapping[str, Any]) -> Iterator[str]:
     """Yield the lines that list the policies, roles and identities of a token or role."""
     for kind in ("Policies", "Roles"):
         if thing.get(kind):
@@ -188,7 +193,7 @@ def about_links(thing: Mapping[str, Any]) -> Iterator[str]:
             yield f"   {one['NodeName']} (Datacenter: {one['Datacenter']})"
 
 
-def time(text: str) -> str:
+def format_time(text: str) -> str:
     """Reformat an RFC 3339 timestamp as Go prints a time."""
     found = re.fullmatch(r"(.{19})(\.\d+)?(Z|.\d\d:\d\d)", text)
     if found is None:

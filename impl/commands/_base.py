@@ -24,15 +24,15 @@ HELP = frozenset(("-h", "-help", "--help"))
 WIDTH = 100
 
 
-class WrongCommand(Exception):
+class InvalidUsage(Exception):
     """An invalid command line. The message names the wrong argument and what is expected."""
 
 
-class HelpWanted(Exception):
+class HelpRequested(Exception):
     """The command line has a help flag."""
 
 
-class Refused(Exception):
+class CommandFailed(Exception):
     """A command failed. The message says why."""
 
 
@@ -48,18 +48,18 @@ class Flag:
     value: str = "value"
     """The placeholder for the value in the help text."""
 
-    def read(self, text: str) -> str | int | bool:
-        """Convert the flag's text to its value. Raises WrongCommand if it is invalid."""
+    def parse(self, text: str) -> str | int | bool:
+        """Convert the flag's text to its value. Raises InvalidUsage if it is invalid."""
         if isinstance(self.default, bool):
             try:
                 return parse_switch(text)
             except ValueError as error:
-                raise WrongCommand(f"-{self.name}: {error}") from None
+                raise InvalidUsage(f"-{self.name}: {error}") from None
         if isinstance(self.default, int):
             try:
                 return int(text, 0)
             except ValueError:
-                raise WrongCommand(f"-{self.name}: {text!r} is not a whole number") from None
+                raise InvalidUsage(f"-{self.name}: {text!r} is not a whole number") from None
         return text
 
 
@@ -67,7 +67,7 @@ FORMAT = Flag("format", "pretty, for people, or json, for programs.", "pretty", 
 
 
 @dataclass(frozen=True, slots=True)
-class Given:
+class Arguments:
     """The parsed flags and positional arguments of a command."""
 
     flags: Mapping[str, Any]
@@ -79,26 +79,26 @@ class Given:
         return self.flags[flag]
 
     def seconds(self, flag: str) -> float:
-        """Return the value of a duration flag in seconds. Raises WrongCommand if it is invalid."""
+        """Return the value of a duration flag in seconds. Raises InvalidUsage if it is invalid."""
         try:
             return parse_duration(self.flags[flag]) / 1e9
         except ValueError as error:
-            raise WrongCommand(f"-{flag}: {error}") from None
+            raise InvalidUsage(f"-{flag}: {error}") from None
 
-    def json(self) -> bool:
-        """Return whether `-format` selects JSON output. Raises WrongCommand for an unknown format."""
+    def is_json_format(self) -> bool:
+        """Return whether `-format` selects JSON output. Raises InvalidUsage for an unknown format."""
         if self.flags["format"] not in ("json", "pretty"):
-            raise WrongCommand(f"Unknown format: {self.flags['format']}: it is neither pretty nor json")
+            raise InvalidUsage(f"Unknown format: {self.flags['format']}: it is neither pretty nor json")
         return bool(self.flags["format"] == "json")
 
-    def only(self, least: int = 0, most: int | None = None) -> Sequence[str]:
-        """Return the positional arguments. Raises WrongCommand unless there are `least`, or `least` to
+    def require_positional(self, least: int = 0, most: int | None = None) -> Sequence[str]:
+        """Return the positional arguments. Raises InvalidUsage unless there are `least`, or `least` to
         `most`."""
         most = least if most is None else most
         if len(self.words) < least:
-            raise WrongCommand(f"Missing arguments: expected {least}, got {len(self.words)}")
+            raise InvalidUsage(f"Missing arguments: expected {least}, got {len(self.words)}")
         if len(self.words) > most:
-            raise WrongCommand(f"Too many arguments (expected {most}, got {len(self.words)})")
+            raise InvalidUsage(f"Too many arguments (expected {most}, got {len(self.words)})")
         return self.words
 
 
@@ -110,8 +110,8 @@ class Command:
     """The full name, such as "kv get"."""
     summary: str
     """The one-line description in the list of commands."""
-    run: Callable[[Given], int | None] | None = None
-    """The implementation. It returns the exit code (None for 0), or raises WrongCommand or Refused."""
+    run: Callable[[Arguments], int | None] | None = None
+    """The implementation. It returns the exit code (None for 0), or raises InvalidUsage or CommandFailed."""
     arguments: str = ""
     """The positional arguments as shown in the usage line."""
     about: str = ""
@@ -132,28 +132,28 @@ class Command:
             lines += textwrap.wrap(flag.about, WIDTH, initial_indent="     ", subsequent_indent="     ")
         return "\n".join(lines)
 
-    def given(self, arguments: Iterable[str]) -> Given:
-        """Parse the arguments that follow the command's name. Raises WrongCommand or HelpWanted."""
+    def parse_arguments(self, arguments: Iterable[str]) -> Arguments:
+        """Parse the arguments that follow the command's name. Raises InvalidUsage or HelpRequested."""
         if self.typed:
-            return Given({}, list(arguments))
+            return Arguments({}, list(arguments))
         known = {flag.name: flag for flag in self.flags}
         values: dict[str, Any] = {flag.name: flag.default for flag in self.flags}
         switches = [flag.name for flag in self.flags if isinstance(flag.default, bool)]
         rest = list(arguments)
         try:
             for name, text in pop_flags(rest, names=known, switches=switches):
-                value = known[name].read(text)
+                value = known[name].parse(text)
                 values[name] = (*values[name], value) if isinstance(known[name].default, tuple) else value
         except UnknownFlag as error:
             if error.argument in HELP:
-                raise HelpWanted from None
-            raise WrongCommand(f"flag provided but not defined: -{error.name}") from None
+                raise HelpRequested from None
+            raise InvalidUsage(f"flag provided but not defined: -{error.name}") from None
         except MissingValue as error:
-            raise WrongCommand(f"flag needs an argument: -{error.name}") from None
-        return Given(values, rest)
+            raise InvalidUsage(f"flag needs an argument: -{error.name}") from None
+        return Arguments(values, rest)
 
 
-def say(text: str | bytes) -> None:
+def print_line(text: str | bytes) -> None:
     """Write a line to standard output, and flush it for readers of a stream."""
     encoded = text.encode(errors="surrogateescape") if isinstance(text, str) else text
     sys.stdout.flush()
@@ -161,14 +161,14 @@ def say(text: str | bytes) -> None:
     sys.stdout.buffer.flush()
 
 
-def complain(text: str) -> None:
+def print_error(text: str) -> None:
     sys.stderr.write(f"{text}\n")
 
 
-def content(argument: str) -> bytes:
+def read_argument(argument: str) -> bytes:
     """Return an argument's bytes: from a file for `@file`, from standard input for `-`, or else as given.
 
-    Raises Refused if the file cannot be read.
+    Raises CommandFailed if the file cannot be read.
     """
     try:
         if argument == "-":
@@ -176,22 +176,22 @@ def content(argument: str) -> bytes:
         if argument.startswith("@"):
             return Path(argument[1:]).read_bytes()
     except OSError as error:
-        raise Refused(f"Error! Failed to read file: {error}") from error
+        raise CommandFailed(f"Error! Failed to read file: {error}") from error
     return argument.encode(errors="surrogateescape")
 
 
-def pairs(given: Sequence[str], flag: str) -> dict[str, str]:
-    """Parse the `key=value` values of a repeatable flag into a dict. Raises WrongCommand."""
+def parse_pairs(given: Sequence[str], flag: str) -> dict[str, str]:
+    """Parse the `key=value` values of a repeatable flag into a dict. Raises InvalidUsage."""
     found = {}
     for one in given:
         name, equals, value = one.partition("=")
         if not equals:
-            raise WrongCommand(f"-{flag}: {one!r} is not KEY=VALUE")
+            raise InvalidUsage(f"-{flag}: {one!r} is not KEY=VALUE")
         found[name] = value
     return found
 
 
-def table(rows: Sequence[Sequence[str]], gap: int = 2) -> str:
+def format_table(rows: Sequence[Sequence[str]], gap: int = 2) -> str:
     """Format rows as left-aligned columns."""
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     return "\n".join(

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, cast
 from urllib.parse import quote, urlencode
 
-from splitbrain.impl.commands._base import Flag, Given, Refused
+from splitbrain.impl.commands._base import Arguments, CommandFailed, Flag
 
 CLIENT_FLAGS = (
     Flag(
@@ -43,17 +43,17 @@ SERVER_FLAGS = (
 HTTP_FLAGS = (*CLIENT_FLAGS, *SERVER_FLAGS)
 """The flags that nearly every command has: `flags=(..., *HTTP_FLAGS)`."""
 
-PATIENCE_SECONDS = 60.0
+TIMEOUT_SECONDS = 60.0
 """The default timeout for a response. A paused agent would never respond."""
 
 TRUE, FALSE = ("1", "t", "true"), ("0", "f", "false")
 
 
-class Silent(Refused):
+class NoResponse(CommandFailed):
     """The agent could not be reached, or its response was cut short."""
 
 
-class Answered(Refused):
+class ErrorResponse(CommandFailed):
     """The agent responded with an error status."""
 
     def __init__(self, status: int, text: str, index: int = 0) -> None:
@@ -65,7 +65,7 @@ class Answered(Refused):
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class AgentResponse:
     """A successful HTTP response from the agent."""
 
     headers: Message
@@ -85,17 +85,17 @@ class Answer:
 class Client:
     """An HTTP client for the agent that the flags and environment variables select."""
 
-    def __init__(self, given: Given) -> None:
-        """Configure the client. Raises Refused if a file cannot be read or the address is invalid."""
+    def __init__(self, given: Arguments) -> None:
+        """Configure the client. Raises CommandFailed if a file cannot be read or the address is invalid."""
         flags = given.flags
 
-        def named(flag: str, variable: str) -> str:
+        def flag_or_variable(flag: str, variable: str) -> str:
             return str(flags.get(flag) or os.environ.get(variable, ""))
 
-        address = named("http-addr", "CONSUL_HTTP_ADDR") or "127.0.0.1:8500"
+        address = flag_or_variable("http-addr", "CONSUL_HTTP_ADDR") or "127.0.0.1:8500"
         scheme, named_one, place = address.rpartition("://")
         if named_one and scheme not in ("http", "https", "unix"):
-            raise Refused(f"Unknown protocol scheme: {scheme}")
+            raise CommandFailed(f"Unknown protocol scheme: {scheme}")
         if scheme != "unix" and os.environ.get("CONSUL_HTTP_SSL", "").lower() in TRUE:
             scheme = "https"
         self.base = f"{scheme or 'http'}://{place}"
@@ -105,34 +105,34 @@ class Client:
         self._prefix = slash + prefix.rstrip("/")
         self._query = {"dc": flags.get("datacenter"), "stale": "" if flags.get("stale") else None}
         self._headers = {"Connection": "close"}
-        if token := _token(given):
+        if token := _resolve_token(given):
             self._headers["X-Consul-Token"] = token
         if basic := os.environ.get("CONSUL_HTTP_AUTH"):
             basic = basic if ":" in basic else f"{basic}:"
             self._headers["Authorization"] = f"Basic {base64.b64encode(basic.encode()).decode()}"
-        self._server_name = named("tls-server-name", "CONSUL_TLS_SERVER_NAME")
+        self._server_name = flag_or_variable("tls-server-name", "CONSUL_TLS_SERVER_NAME")
         self._tls: ssl.SSLContext | None = None
         if scheme == "https":
-            self._tls = _tls(
-                named("ca-file", "CONSUL_CACERT"),
-                named("ca-path", "CONSUL_CAPATH"),
-                named("client-cert", "CONSUL_CLIENT_CERT"),
-                named("client-key", "CONSUL_CLIENT_KEY"),
+            self._tls = _make_tls_context(
+                flag_or_variable("ca-file", "CONSUL_CACERT"),
+                flag_or_variable("ca-path", "CONSUL_CAPATH"),
+                flag_or_variable("client-cert", "CONSUL_CLIENT_CERT"),
+                flag_or_variable("client-key", "CONSUL_CLIENT_KEY"),
             )
 
-    def ask(self, method: str, path: str, body: Any = None, **query: Any) -> Any:
+    def request_json(self, method: str, path: str, body: Any = None, **query: Any) -> Any:
         """Send a request, and return the decoded JSON response, or None if it is empty.
 
         A body other than bytes is sent as JSON. In `query`, "" gives a parameter without a value, a list
-        repeats the parameter, and None omits it. Raises Answered or Silent.
+        repeats the parameter, and None omits it. Raises ErrorResponse or NoResponse.
         """
         return self.send(method, path, body, **query).json
 
-    def find(self, path: str, **query: Any) -> Any:
+    def get_or_none(self, path: str, **query: Any) -> Any:
         """Send a GET request, and return the decoded JSON response, or None for status 404."""
         try:
-            return self.ask("GET", path, **query)
-        except Answered as error:
+            return self.request_json("GET", path, **query)
+        except ErrorResponse as error:
             if error.status == 404:
                 return None
             raise
@@ -142,15 +142,15 @@ class Client:
         method: str,
         path: str,
         body: Any = None,
-        patience: float | None = PATIENCE_SECONDS,
+        timeout: float | None = TIMEOUT_SECONDS,
         **query: Any,
-    ) -> Answer:
-        """Send a request, and return the complete response. Raises Answered or Silent."""
-        response = self.open(method, path, body, patience, **query)
+    ) -> AgentResponse:
+        """Send a request, and return the complete response. Raises ErrorResponse or NoResponse."""
+        response = self.open(method, path, body, timeout, **query)
         try:
-            return Answer(response.headers, response.read())
+            return AgentResponse(response.headers, response.read())
         except (OSError, http.client.HTTPException) as error:
-            raise self._silent(error) from error
+            raise self._no_response_error(error) from error
         finally:
             response.close()
 
@@ -159,16 +159,17 @@ class Client:
         method: str,
         path: str,
         body: Any = None,
-        patience: float | None = PATIENCE_SECONDS,
+        timeout: float | None = TIMEOUT_SECONDS,
         **query: Any,
     ) -> http.client.HTTPResponse:
-        """Send a request, and return the response with its body unread. Raises Answered or Silent."""
+        """Send a request, and return the response with its body unread. Raises ErrorResponse or
+        NoResponse."""
         if body is not None and not isinstance(body, bytes) and not hasattr(body, "read"):
             body = json.dumps(body).encode()
         asked = {name: value for name, value in {**self._query, **query}.items() if value is not None}
         target = f"{self._prefix}{quote(path)}" + (f"?{urlencode(asked, doseq=True)}" if asked else "")
-        connection = _Connection(self._place, timeout=patience)
-        connection.reach(self._socket, self._tls, self._server_name)
+        connection = _Connection(self._place, timeout=timeout)
+        connection.set_transport(self._socket, self._tls, self._server_name)
         try:
             connection.connect()
             # An agent that refuses a large body answers and closes without reading all of it.
@@ -179,20 +180,20 @@ class Client:
                 with response:
                     text = response.read().decode(errors="replace").strip()
                     index = int(response.headers.get("X-Consul-Index") or 0)
-                    raise Answered(response.status, text, index)
+                    raise ErrorResponse(response.status, text, index)
         except (OSError, http.client.HTTPException) as error:
             connection.close()
-            raise self._silent(error) from error
+            raise self._no_response_error(error) from error
         return response
 
-    def _silent(self, error: Exception) -> Silent:
-        return Silent(f"no agent answers at {self.base}: {str(error) or type(error).__name__}")
+    def _no_response_error(self, error: Exception) -> NoResponse:
+        return NoResponse(f"no agent answers at {self.base}: {str(error) or type(error).__name__}")
 
 
 class _Connection(http.client.HTTPConnection):
     """An HTTP connection over TCP, TLS or a Unix socket."""
 
-    def reach(self, path: str, tls: ssl.SSLContext | None, server_name: str) -> None:
+    def set_transport(self, path: str, tls: ssl.SSLContext | None, server_name: str) -> None:
         self._path, self._tls, self._server_name = path, tls, server_name
 
     def connect(self) -> None:
@@ -207,10 +208,10 @@ class _Connection(http.client.HTTPConnection):
             self.sock = cast("socket.socket", self._tls.wrap_socket(self.sock, server_hostname=name))
 
 
-def _token(given: Given) -> str:
+def _resolve_token(given: Arguments) -> str:
     """Return the ACL token. Flags override the environment, and in each a token file overrides a token.
 
-    Raises Refused if the token file cannot be read.
+    Raises CommandFailed if the token file cannot be read.
     """
     environment = os.environ
     for file, token in (
@@ -221,7 +222,7 @@ def _token(given: Given) -> str:
             try:
                 found = Path(file).read_text().strip()
             except (OSError, UnicodeDecodeError) as error:
-                raise Refused(f"Error loading token file {file}: {error}") from error
+                raise CommandFailed(f"Error loading token file {file}: {error}") from error
             if found:
                 return found
         if token:
@@ -229,10 +230,10 @@ def _token(given: Given) -> str:
     return ""
 
 
-def _tls(ca_file: str, ca_path: str, certificate: str, key: str) -> ssl.SSLContext:
-    """Return the client's TLS context. Raises Refused if a certificate or key cannot be loaded."""
+def _make_tls_context(ca_file: str, ca_path: str, certificate: str, key: str) -> ssl.SSLContext:
+    """Return the client's TLS context. Raises CommandFailed if a certificate or key cannot be loaded."""
     if bool(certificate) is not bool(key):
-        raise Refused("-client-cert and -client-key must be given together")
+        raise CommandFailed("-client-cert and -client-key must be given together")
     try:
         context = ssl.create_default_context(cafile=ca_file or None, capath=ca_path or None)
         if ca_path and not ca_file:  # OpenSSL finds only files that are named by their hash
@@ -242,7 +243,7 @@ def _tls(ca_file: str, ca_path: str, certificate: str, key: str) -> ssl.SSLConte
             context.load_cert_chain(certificate, key)
     except OSError as error:  # includes ssl.SSLError
         files = ", ".join(name for name in (ca_file, ca_path, certificate, key) if name)
-        raise Refused(f"{files}: {error.strerror or error}") from error
+        raise CommandFailed(f"{files}: {error.strerror or error}") from error
     if os.environ.get("CONSUL_HTTP_SSL_VERIFY", "").lower() in FALSE:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE

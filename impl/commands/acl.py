@@ -5,10 +5,10 @@ Source: Consul, command/acl/bootstrap, command/acl/agenttokens.
 
 from __future__ import annotations
 
-from splitbrain.impl.commands._acl import content, group, show, trying
-from splitbrain.impl.commands._base import FORMAT, Command, Given, Refused, say
+from splitbrain.impl.commands._acl import command_group, read_text_argument, show, with_error_prefix
+from splitbrain.impl.commands._base import FORMAT, Arguments, Command, CommandFailed, print_line
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
-from splitbrain.impl.commands.acl_token import about_token
+from splitbrain.impl.commands.acl_token import format_token
 
 KINDS = {
     "default": "default",
@@ -19,30 +19,34 @@ KINDS = {
 }
 
 
-def _bootstrap(given: Given) -> None:
-    source = given.only(0, 1)
+def _bootstrap(given: Arguments) -> None:
+    source = given.require_positional(0, 1)
     body = None
     if source:
-        secret = content(source[0] if source[0] == "-" else f"@{source[0]}").strip()
+        secret = read_text_argument(source[0] if source[0] == "-" else f"@{source[0]}").strip()
         body = {"BootstrapSecret": secret}
     client = Client(given)
-    made = trying("Failed ACL bootstrapping", lambda: client.ask("PUT", "/v1/acl/bootstrap", body))
+    made = with_error_prefix(
+        "Failed ACL bootstrapping", lambda: client.request_json("PUT", "/v1/acl/bootstrap", body)
+    )
     del made["ID"]  # a duplicate of SecretID
-    show(given, made, about_token)
+    show(given, made, format_token)
 
 
-def _set_agent_token(given: Given) -> None:
-    kind, source = given.only(2)
+def _set_agent_token(given: Arguments) -> None:
+    kind, source = given.require_positional(2)
     if kind not in KINDS:
-        raise Refused("Unknown token type")
-    client, token = Client(given), content(source)
+        raise CommandFailed("Unknown token type")
+    client, token = Client(given), read_text_argument(source)
     path = f"/v1/agent/token/{KINDS[kind]}"
-    trying(f'Failed to set ACL token "{kind}"', lambda: client.ask("PUT", path, {"Token": token}))
-    say(f'ACL token "{kind}" set successfully')
+    with_error_prefix(
+        f'Failed to set ACL token "{kind}"', lambda: client.request_json("PUT", path, {"Token": token})
+    )
+    print_line(f'ACL token "{kind}" set successfully')
 
 
 COMMANDS = (
-    group("acl", "Interact with Consul's ACLs"),
+    command_group("acl", "Interact with Consul's ACLs"),
     Command(
         "acl bootstrap",
         "Bootstrap Consul's ACL system",

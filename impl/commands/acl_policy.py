@@ -9,82 +9,90 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from splitbrain.impl.commands import _acl as acl
-from splitbrain.impl.commands._acl import content, named_id, trying
-from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand
+from splitbrain.impl.commands._acl import read_text_argument, resolve_id, with_error_prefix
+from splitbrain.impl.commands._base import Arguments, Command, CommandFailed, Flag, InvalidUsage
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 
 
-def _about(policy: Mapping[str, Any], meta: bool) -> Iterator[str]:
+def _format_policy(policy: Mapping[str, Any], meta: bool) -> Iterator[str]:
     yield f"ID:           {policy['ID']}"
     yield f"Name:         {policy['Name']}"
     yield f"Description:  {policy['Description']}"
     yield f"Datacenters:  {', '.join(policy.get('Datacenters') or ())}"
     if meta:
-        yield from acl.about_meta(policy, 14)
+        yield from acl.format_meta(policy, 14)
     yield "Rules:"
     yield policy["Rules"]
 
 
-def _about_all(policies: Sequence[Mapping[str, Any]], meta: bool) -> Iterator[str]:
+def _format_policies(policies: Sequence[Mapping[str, Any]], meta: bool) -> Iterator[str]:
     for policy in policies:
         yield f"{policy['Name']}:"
         yield f"   ID:           {policy['ID']}"
         yield f"   Description:  {policy['Description']}"
         yield f"   Datacenters:  {', '.join(policy['Datacenters'] or ())}"
         if meta:
-            yield from (f"   {line}" for line in acl.about_meta(policy, 14))
+            yield from (f"   {line}" for line in acl.format_meta(policy, 14))
     yield ""
 
 
-def _create(given: Given) -> None:
-    given.only(0)
+def _create(given: Arguments) -> None:
+    given.require_positional(0)
     if not given["name"]:
-        raise WrongCommand("Missing require '-name' flag")
+        raise InvalidUsage("Missing require '-name' flag")
     client = Client(given)
     policy = {
         "Name": given["name"],
         "Description": given["description"] or "",
         "Datacenters": given["valid-datacenter"],
-        "Rules": content(given["rules"] or ""),
+        "Rules": read_text_argument(given["rules"] or ""),
     }
-    made = trying("Failed to create new policy", lambda: client.ask("PUT", "/v1/acl/policy", policy))
-    acl.show(given, made, _about)
+    made = with_error_prefix(
+        "Failed to create new policy", lambda: client.request_json("PUT", "/v1/acl/policy", policy)
+    )
+    acl.show(given, made, _format_policy)
 
 
-def _update(given: Given) -> None:
-    given.only(0)
+def _update(given: Arguments) -> None:
+    given.require_positional(0)
     client = Client(given)
-    id_ = named_id(client, "policy", given)
+    id_ = resolve_id(client, "policy", given)
     path = f"/v1/acl/policy/{id_}"
-    said = {
+    changes = {
         "Name": given["name"] or None,
         "Description": given["description"],
-        "Rules": None if given["rules"] is None else content(given["rules"]),
+        "Rules": None if given["rules"] is None else read_text_argument(given["rules"]),
         "Datacenters": given["valid-datacenter"] or None,
     }
-    policy = {name: value for name, value in said.items() if value is not None}
+    policy = {name: value for name, value in changes.items() if value is not None}
     if not given["no-merge"]:
-        known = trying(f'Error reading policy "{id_}"', lambda: client.ask("GET", path))
-        policy = {name: known.get(name) for name in said} | policy
-    made = trying(f'Error updating policy "{id_}"', lambda: client.ask("PUT", path, {"ID": id_, **policy}))
-    acl.show(given, made, _about)
+        known = with_error_prefix(f'Error reading policy "{id_}"', lambda: client.request_json("GET", path))
+        policy = {name: known.get(name) for name in changes} | policy
+    made = with_error_prefix(
+        f'Error updating policy "{id_}"', lambda: client.request_json("PUT", path, {"ID": id_, **policy})
+    )
+    acl.show(given, made, _format_policy)
 
 
-def _read(given: Given) -> None:
-    given.only(0)
+def _read(given: Arguments) -> None:
+    given.require_positional(0)
     client = Client(given)
-    which = named_id(client, "policy", given) if given["id"] or not given["name"] else f"name/{given['name']}"
-    policy = client.find(f"/v1/acl/policy/{which}")
+    which = (
+        resolve_id(client, "policy", given) if given["id"] or not given["name"] else f"name/{given['name']}"
+    )
+    policy = client.get_or_none(f"/v1/acl/policy/{which}")
     if policy is None:
-        raise Refused(f"Error policy not found: {which.removeprefix('name/')}")
-    acl.show(given, policy, _about)
+        raise CommandFailed(f"Error policy not found: {which.removeprefix('name/')}")
+    acl.show(given, policy, _format_policy)
 
 
-def _list(given: Given) -> None:
-    given.only(0)
+def _list(given: Arguments) -> None:
+    given.require_positional(0)
     client = Client(given)
-    policies = trying("Failed to retrieve the policy list", lambda: client.ask("GET", "/v1/acl/policies"))
-    acl.show(given, policies, _about_all)
+    policies = with_error_prefix(
+        "Failed to retrieve the policy list", lambda: client.request_json("GET", "/v1/acl/policies")
+    )
+    acl.show(given, policies, _format_policies)
 
 
 ID = Flag("id", "The policy's id, or a prefix of it.", value="id")
@@ -101,12 +109,12 @@ CONTENT = (
 )
 
 COMMANDS = (
-    acl.group("acl policy", "Manage Consul's ACL policies"),
+    acl.command_group("acl policy", "Manage Consul's ACL policies"),
     Command(
         "acl policy create",
         "Create an ACL policy",
         _create,
-        flags=(NAME, *CONTENT, *acl.SHOWN, *HTTP_FLAGS),
+        flags=(NAME, *CONTENT, *acl.OUTPUT_FLAGS, *HTTP_FLAGS),
     ),
     Command(
         "acl policy update",
@@ -118,13 +126,16 @@ COMMANDS = (
             NAME,
             *CONTENT,
             Flag("no-merge", "Replace the policy instead of merging.", False),
-            *acl.SHOWN,
+            *acl.OUTPUT_FLAGS,
             *HTTP_FLAGS,
         ),
     ),
     Command(
-        "acl policy delete", "Delete an ACL policy", acl.deletion("policy"), flags=(ID, NAME, *HTTP_FLAGS)
+        "acl policy delete",
+        "Delete an ACL policy",
+        acl.make_delete_command("policy"),
+        flags=(ID, NAME, *HTTP_FLAGS),
     ),
-    Command("acl policy read", "Read an ACL policy", _read, flags=(ID, NAME, *acl.SHOWN, *HTTP_FLAGS)),
-    Command("acl policy list", "List ACL policies", _list, flags=(*acl.SHOWN, *HTTP_FLAGS)),
+    Command("acl policy read", "Read an ACL policy", _read, flags=(ID, NAME, *acl.OUTPUT_FLAGS, *HTTP_FLAGS)),
+    Command("acl policy list", "List ACL policies", _list, flags=(*acl.OUTPUT_FLAGS, *HTTP_FLAGS)),
 )

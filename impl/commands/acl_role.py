@@ -9,65 +9,67 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from splitbrain.impl.commands import _acl as acl
-from splitbrain.impl.commands._acl import Thing, named_id, trying
-from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand
+from splitbrain.impl.commands._acl import AclObject, resolve_id, with_error_prefix
+from splitbrain.impl.commands._base import Arguments, Command, CommandFailed, Flag, InvalidUsage
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 
 
-def _about(role: Mapping[str, Any], meta: bool) -> Iterator[str]:
+def _format_role(role: Mapping[str, Any], meta: bool) -> Iterator[str]:
     yield f"ID:           {role['ID']}"
     yield f"Name:         {role['Name']}"
     yield f"Description:  {role['Description']}"
     if meta:
-        yield from acl.about_meta(role, 14)
-    yield from acl.about_links(role)
+        yield from acl.format_meta(role, 14)
+    yield from acl.format_links(role)
     yield ""
 
 
-def _about_all(roles: Sequence[Mapping[str, Any]], meta: bool) -> Iterator[str]:
+def _format_roles(roles: Sequence[Mapping[str, Any]], meta: bool) -> Iterator[str]:
     for role in roles:
         yield f"{role['Name']}:"
         yield f"   ID:           {role['ID']}"
         yield f"   Description:  {role['Description']}"
         if meta:
-            yield from (f"   {line}" for line in acl.about_meta(role, 14))
-        yield from (f"   {line}" for line in acl.about_links(role))
+            yield from (f"   {line}" for line in acl.format_meta(role, 14))
+        yield from (f"   {line}" for line in acl.format_links(role))
     yield ""
 
 
-def _given(client: Client, given: Given) -> Thing:
+def _grants_from_flags(client: Client, given: Arguments) -> AclObject:
     """Return the role's policies and identities from the flags, as JSON fields."""
     return {
-        "Policies": acl.linked(client, "policy", given),
-        "ServiceIdentities": acl.service_identities(given["service-identity"]),
-        "NodeIdentities": acl.node_identities(given["node-identity"]),
+        "Policies": acl.parse_links(client, "policy", given),
+        "ServiceIdentities": acl.parse_service_identities(given["service-identity"]),
+        "NodeIdentities": acl.parse_node_identities(given["node-identity"]),
     }
 
 
-def _create(given: Given) -> None:
-    given.only(0)
+def _create(given: Arguments) -> None:
+    given.require_positional(0)
     if not given["name"]:
-        raise WrongCommand("Missing require '-name' flag")
+        raise InvalidUsage("Missing require '-name' flag")
     client = Client(given)
-    has = _given(client, given)
+    has = _grants_from_flags(client, given)
     if not any(has.values()):
         flags = "-policy-name, -policy-id, -service-identity, or -node-identity"
-        raise Refused(f"Cannot create a role without specifying {flags} at least once")
+        raise CommandFailed(f"Cannot create a role without specifying {flags} at least once")
     role = {"Name": given["name"], "Description": given["description"], **has}
-    made = trying("Failed to create new role", lambda: client.ask("PUT", "/v1/acl/role", role))
-    acl.show(given, made, _about)
+    made = with_error_prefix(
+        "Failed to create new role", lambda: client.request_json("PUT", "/v1/acl/role", role)
+    )
+    acl.show(given, made, _format_role)
 
 
-def _update(given: Given) -> None:
-    given.only(0)
+def _update(given: Arguments) -> None:
+    given.require_positional(0)
     if not given["id"]:
-        raise Refused("Cannot update a role without specifying the -id parameter")
+        raise CommandFailed("Cannot update a role without specifying the -id parameter")
     client = Client(given)
-    id_ = named_id(client, "role", given)
-    path, has = f"/v1/acl/role/{id_}", _given(client, given)
-    known = client.find(path)
+    id_ = resolve_id(client, "role", given)
+    path, has = f"/v1/acl/role/{id_}", _grants_from_flags(client, given)
+    known = client.get_or_none(path)
     if known is None:
-        raise Refused(f'Role not found with ID "{id_}"')
+        raise CommandFailed(f'Role not found with ID "{id_}"')
     role = {"Name": given["name"], "Description": given["description"], **has}
     if not given["no-merge"]:
         replaced = {one["ServiceName"] for one in has["ServiceIdentities"]}
@@ -79,26 +81,30 @@ def _update(given: Given) -> None:
             "ServiceIdentities": [*services, *has["ServiceIdentities"]],
             "NodeIdentities": [*known.get("NodeIdentities", ()), *has["NodeIdentities"]],
         }
-    made = trying(f'Error updating role "{id_}"', lambda: client.ask("PUT", path, {"ID": id_, **role}))
-    acl.show(given, made, _about)
+    made = with_error_prefix(
+        f'Error updating role "{id_}"', lambda: client.request_json("PUT", path, {"ID": id_, **role})
+    )
+    acl.show(given, made, _format_role)
 
 
-def _read(given: Given) -> None:
-    given.only(0)
+def _read(given: Arguments) -> None:
+    given.require_positional(0)
     client = Client(given)
-    which = named_id(client, "role", given) if given["id"] or not given["name"] else f"name/{given['name']}"
-    role = client.find(f"/v1/acl/role/{which}")
+    which = resolve_id(client, "role", given) if given["id"] or not given["name"] else f"name/{given['name']}"
+    role = client.get_or_none(f"/v1/acl/role/{which}")
     if role is None:
         by, _, name = f"ID/{which}".removeprefix("ID/name/").rpartition("/")
-        raise Refused(f'Role not found with {by or "name"} "{name}"')
-    acl.show(given, role, _about)
+        raise CommandFailed(f'Role not found with {by or "name"} "{name}"')
+    acl.show(given, role, _format_role)
 
 
-def _list(given: Given) -> None:
-    given.only(0)
+def _list(given: Arguments) -> None:
+    given.require_positional(0)
     client = Client(given)
-    roles = trying("Failed to retrieve the role list", lambda: client.ask("GET", "/v1/acl/roles"))
-    acl.show(given, roles, _about_all)
+    roles = with_error_prefix(
+        "Failed to retrieve the role list", lambda: client.request_json("GET", "/v1/acl/roles")
+    )
+    acl.show(given, roles, _format_roles)
 
 
 ID = Flag("id", "The role's id, or a prefix of it.", value="id")
@@ -110,9 +116,12 @@ CONTENT = (
 )
 
 COMMANDS = (
-    acl.group("acl role", "Manage Consul's ACL roles"),
+    acl.command_group("acl role", "Manage Consul's ACL roles"),
     Command(
-        "acl role create", "Create an ACL role", _create, flags=(NAME, *CONTENT, *acl.SHOWN, *HTTP_FLAGS)
+        "acl role create",
+        "Create an ACL role",
+        _create,
+        flags=(NAME, *CONTENT, *acl.OUTPUT_FLAGS, *HTTP_FLAGS),
     ),
     Command(
         "acl role update",
@@ -124,11 +133,16 @@ COMMANDS = (
             NAME,
             *CONTENT,
             Flag("no-merge", "Replace the role instead of merging.", False),
-            *acl.SHOWN,
+            *acl.OUTPUT_FLAGS,
             *HTTP_FLAGS,
         ),
     ),
-    Command("acl role delete", "Delete an ACL role", acl.deletion("role"), flags=(ID, NAME, *HTTP_FLAGS)),
-    Command("acl role read", "Read an ACL role", _read, flags=(ID, NAME, *acl.SHOWN, *HTTP_FLAGS)),
-    Command("acl role list", "List ACL roles", _list, flags=(*acl.SHOWN, *HTTP_FLAGS)),
+    Command(
+        "acl role delete",
+        "Delete an ACL role",
+        acl.make_delete_command("role"),
+        flags=(ID, NAME, *HTTP_FLAGS),
+    ),
+    Command("acl role read", "Read an ACL role", _read, flags=(ID, NAME, *acl.OUTPUT_FLAGS, *HTTP_FLAGS)),
+    Command("acl role list", "List ACL roles", _list, flags=(*acl.OUTPUT_FLAGS, *HTTP_FLAGS)),
 )

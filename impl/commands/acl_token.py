@@ -9,63 +9,65 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from splitbrain.impl.commands import _acl as acl
-from splitbrain.impl.commands._acl import Thing, trying, whole_id
-from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, say
+from splitbrain.impl.commands._acl import AclObject, expand_id, with_error_prefix
+from splitbrain.impl.commands._base import Arguments, Command, CommandFailed, Flag, InvalidUsage, print_line
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 from splitbrain.impl.formats.durations import parse_duration
 
 
-def about_token(token: Mapping[str, Any], meta: bool) -> Iterator[str]:
+def format_token(token: Mapping[str, Any], meta: bool) -> Iterator[str]:
     yield f"AccessorID:       {token['AccessorID']}"
     yield f"SecretID:         {token['SecretID']}"
     yield f"Description:      {token['Description']}"
     yield f"Local:            {str(token['Local']).lower()}"
-    yield f"Create Time:      {acl.time(token['CreateTime'])}"
+    yield f"Create Time:      {acl.format_time(token['CreateTime'])}"
     if token.get("ExpirationTime"):
-        yield f"Expiration Time:  {acl.time(token['ExpirationTime'])}"
+        yield f"Expiration Time:  {acl.format_time(token['ExpirationTime'])}"
     if meta:
-        yield from acl.about_meta(token, 18)
-    yield from acl.about_links(token)
+        yield from acl.format_meta(token, 18)
+    yield from acl.format_links(token)
     yield ""
 
 
-def _about_all(tokens: Sequence[Mapping[str, Any]], meta: bool) -> Iterator[str]:
+def _format_tokens(tokens: Sequence[Mapping[str, Any]], meta: bool) -> Iterator[str]:
     for token in tokens:
-        yield from about_token(token, meta)
+        yield from format_token(token, meta)
 
 
-def _accessor(client: Client, given: Given) -> str:
-    """Return the full accessor id that `-accessor-id` selects. Raises Refused if it is missing or
+def _resolve_accessor(client: Client, given: Arguments) -> str:
+    """Return the full accessor id that `-accessor-id` selects. Raises CommandFailed if it is missing or
     ambiguous."""
     part = given["accessor-id"] or given["id"]
     if not part:
-        raise Refused("Must specify the -accessor-id parameter")
-    return trying("Error determining token ID", lambda: whole_id(client, "token", part))
+        raise CommandFailed("Must specify the -accessor-id parameter")
+    return with_error_prefix("Error determining token ID", lambda: expand_id(client, "token", part))
 
 
-def _create(given: Given) -> None:
-    given.only(0)
+def _create(given: Arguments) -> None:
+    given.require_positional(0)
     client = Client(given)
     token = {
         "AccessorID": given["accessor"],
         "SecretID": given["secret"],
         "Description": given["description"],
         "Local": given["local"],
-        "Policies": acl.linked(client, "policy", given),
-        "Roles": acl.linked(client, "role", given),
-        "ServiceIdentities": acl.service_identities(given["service-identity"]),
-        "NodeIdentities": acl.node_identities(given["node-identity"]),
+        "Policies": acl.parse_links(client, "policy", given),
+        "Roles": acl.parse_links(client, "role", given),
+        "ServiceIdentities": acl.parse_service_identities(given["service-identity"]),
+        "NodeIdentities": acl.parse_node_identities(given["node-identity"]),
     }
     if not any(token[name] for name in ("Policies", "Roles", "ServiceIdentities", "NodeIdentities")):
         flags = "-policy-name, -policy-id, -role-name, -role-id, -service-identity, or -node-identity"
-        raise Refused(f"Cannot create a token without specifying {flags} at least once")
+        raise CommandFailed(f"Cannot create a token without specifying {flags} at least once")
     if given["expires-ttl"]:
         try:
             token["ExpirationTTL"] = parse_duration(given["expires-ttl"])
         except ValueError as error:
-            raise WrongCommand(f"-expires-ttl: {error}") from None
-    made = trying("Failed to create new token", lambda: client.ask("PUT", "/v1/acl/token", token))
-    acl.show(given, made, about_token)
+            raise InvalidUsage(f"-expires-ttl: {error}") from None
+    made = with_error_prefix(
+        "Failed to create new token", lambda: client.request_json("PUT", "/v1/acl/token", token)
+    )
+    acl.show(given, made, format_token)
 
 
 MERGES = {
@@ -77,86 +79,101 @@ MERGES = {
 """Older switches, and the flags that each turns into its `-append-` form."""
 
 
-def _merges_as_appends(given: Given) -> Given:
+def _translate_merge_flags(given: Arguments) -> Arguments:
     flags = dict(given.flags)
     for name in (name for switch, names in MERGES.items() if given[switch] for name in names):
         flags[f"append-{name}"] += flags[name]
         flags[name] = ()
-    return Given(flags, given.words)
+    return Arguments(flags, given.words)
 
 
-def _update(given: Given) -> None:
-    given.only(0)
-    given, client = _merges_as_appends(given), Client(given)
-    accessor = _accessor(client, given)
+def _update(given: Arguments) -> None:
+    given.require_positional(0)
+    given, client = _translate_merge_flags(given), Client(given)
+    accessor = _resolve_accessor(client, given)
     path = f"/v1/acl/token/{accessor}"
-    token: Thing = trying("Error when retrieving current token", lambda: client.ask("GET", path))
+    token: AclObject = with_error_prefix(
+        "Error when retrieving current token", lambda: client.request_json("GET", path)
+    )
     if given["description"]:
         token["Description"] = given["description"]
     for kind, name in (("policy", "Policies"), ("role", "Roles")):
-        new, more = acl.linked(client, kind, given), acl.linked(client, kind, given, "append-")
-        _refuse_both(kind, new, more)
+        new, more = acl.parse_links(client, kind, given), acl.parse_links(client, kind, given, "append-")
+        _refuse_replace_and_append(kind, new, more)
         token[name] = new or [*(token.get(name) or []), *more]
     services, more_services = (
-        acl.service_identities(given[f"{prefix}service-identity"]) for prefix in ("", "append-")
+        acl.parse_service_identities(given[f"{prefix}service-identity"]) for prefix in ("", "append-")
     )
-    _refuse_both("service-identity", services, more_services)
+    _refuse_replace_and_append("service-identity", services, more_services)
     replaced = {one["ServiceName"] for one in more_services}
     kept = [one for one in token.get("ServiceIdentities") or [] if one["ServiceName"] not in replaced]
     token["ServiceIdentities"] = (
         [*kept, *more_services] if more_services or given["merge-service-identities"] else services
     )
-    nodes, more_nodes = (acl.node_identities(given[f"{prefix}node-identity"]) for prefix in ("", "append-"))
-    _refuse_both("node-identity", nodes, more_nodes)
+    nodes, more_nodes = (
+        acl.parse_node_identities(given[f"{prefix}node-identity"]) for prefix in ("", "append-")
+    )
+    _refuse_replace_and_append("node-identity", nodes, more_nodes)
     appends = more_nodes or given["merge-node-identities"]
     token["NodeIdentities"] = [*(token.get("NodeIdentities") or []), *more_nodes] if appends else nodes
-    made = trying(f"Failed to update token {accessor}", lambda: client.ask("PUT", path, token))
-    acl.show(given, made, about_token)
+    made = with_error_prefix(
+        f"Failed to update token {accessor}", lambda: client.request_json("PUT", path, token)
+    )
+    acl.show(given, made, format_token)
 
 
-def _refuse_both(flag: str, new: Sequence[Thing], more: Sequence[Thing]) -> None:
+def _refuse_replace_and_append(flag: str, new: Sequence[AclObject], more: Sequence[AclObject]) -> None:
     if new and more:
-        raise Refused(f"Cannot combine -{flag} flags, which replace, with -append-{flag} flags, which add")
+        raise CommandFailed(
+            f"Cannot combine -{flag} flags, which replace, with -append-{flag} flags, which add"
+        )
 
 
-def _clone(given: Given) -> None:
-    given.only(0)
+def _clone(given: Arguments) -> None:
+    given.require_positional(0)
     client = Client(given)
-    accessor = _accessor(client, given)
+    accessor = _resolve_accessor(client, given)
     path, body = f"/v1/acl/token/{accessor}/clone", {"Description": given["description"]}
-    made = trying("Error cloning token", lambda: client.ask("PUT", path, body))
-    acl.show(given, made, about_token)
+    made = with_error_prefix("Error cloning token", lambda: client.request_json("PUT", path, body))
+    acl.show(given, made, format_token)
 
 
-def _delete(given: Given) -> None:
-    given.only(0)
+def _delete(given: Arguments) -> None:
+    given.require_positional(0)
     client = Client(given)
-    accessor = _accessor(client, given)
-    trying(f'Error deleting token "{accessor}"', lambda: client.ask("DELETE", f"/v1/acl/token/{accessor}"))
-    say(f'Token "{accessor}" deleted successfully')
+    accessor = _resolve_accessor(client, given)
+    with_error_prefix(
+        f'Error deleting token "{accessor}"',
+        lambda: client.request_json("DELETE", f"/v1/acl/token/{accessor}"),
+    )
+    print_line(f'Token "{accessor}" deleted successfully')
 
 
-def _read(given: Given) -> None:
-    given.only(0)
+def _read(given: Arguments) -> None:
+    given.require_positional(0)
     client = Client(given)
     if given["self"]:
         if given["expanded"]:
-            raise Refused("Cannot use both -expanded and -self: use -expanded with -accessor-id")
-        own = trying("Error reading token", lambda: client.ask("GET", "/v1/acl/token/self"))
-        acl.show(given, own, about_token)
+            raise CommandFailed("Cannot use both -expanded and -self: use -expanded with -accessor-id")
+        own = with_error_prefix(
+            "Error reading token", lambda: client.request_json("GET", "/v1/acl/token/self")
+        )
+        acl.show(given, own, format_token)
         return
-    accessor, expanded = _accessor(client, given), "true" if given["expanded"] else None
+    accessor, expanded = _resolve_accessor(client, given), "true" if given["expanded"] else None
     what = f'Error reading token "{accessor}"'
-    token = trying(what, lambda: client.ask("GET", f"/v1/acl/token/{accessor}", expanded=expanded))
-    acl.show(given, token, _about_expanded if expanded else about_token)
+    token = with_error_prefix(
+        what, lambda: client.request_json("GET", f"/v1/acl/token/{accessor}", expanded=expanded)
+    )
+    acl.show(given, token, _format_expanded_token if expanded else format_token)
 
 
-def _about_expanded(token: Mapping[str, Any], meta: bool) -> Iterator[str]:
+def _format_expanded_token(token: Mapping[str, Any], meta: bool) -> Iterator[str]:
     """Yield the lines that describe a token, its roles, and the rules of all its effective policies."""
-    yield from about_token(token, meta)
+    yield from format_token(token, meta)
     for role in token["ExpandedRoles"] or ():
         yield f"Role Name: {role['Name']}"
-        yield from (f"  {line}" for line in acl.about_links(role))
+        yield from (f"  {line}" for line in acl.format_links(role))
         yield ""
     for policy in token["ExpandedPolicies"] or ():
         yield from (f"Policy Name: {policy['Name']}", f"  Description: {policy['Description']}", "  Rules:")
@@ -167,11 +184,13 @@ def _about_expanded(token: Mapping[str, Any], meta: bool) -> Iterator[str]:
     yield f"Down Policy: {token['AgentACLDownPolicy']}"
 
 
-def _list(given: Given) -> None:
-    given.only(0)
+def _list(given: Arguments) -> None:
+    given.require_positional(0)
     client = Client(given)
-    tokens = trying("Failed to retrieve the token list", lambda: client.ask("GET", "/v1/acl/tokens"))
-    acl.show(given, tokens, _about_all)
+    tokens = with_error_prefix(
+        "Failed to retrieve the token list", lambda: client.request_json("GET", "/v1/acl/tokens")
+    )
+    acl.show(given, tokens, _format_tokens)
 
 
 WHICH = (
@@ -181,7 +200,7 @@ WHICH = (
 DESCRIPTION = Flag("description", "A description of the token.", value="text")
 
 COMMANDS = (
-    acl.group("acl token", "Manage Consul's ACL tokens"),
+    acl.command_group("acl token", "Manage Consul's ACL tokens"),
     Command(
         "acl token create",
         "Create an ACL token",
@@ -195,7 +214,7 @@ COMMANDS = (
             *acl.link_flags("role"),
             *acl.identity_flags(),
             Flag("expires-ttl", "The token's lifetime, between 1m and 24h.", value="duration"),
-            *acl.SHOWN,
+            *acl.OUTPUT_FLAGS,
             *HTTP_FLAGS,
         ),
     ),
@@ -213,7 +232,7 @@ COMMANDS = (
             *acl.identity_flags(),
             *acl.identity_flags("append-"),
             *(Flag(switch, "Keep the existing ones, as the -append- flags do.", False) for switch in MERGES),
-            *acl.SHOWN,
+            *acl.OUTPUT_FLAGS,
             *HTTP_FLAGS,
         ),
     ),
@@ -221,7 +240,7 @@ COMMANDS = (
         "acl token clone",
         "Clone an ACL token",
         _clone,
-        flags=(*WHICH, DESCRIPTION, *acl.SHOWN, *HTTP_FLAGS),
+        flags=(*WHICH, DESCRIPTION, *acl.OUTPUT_FLAGS, *HTTP_FLAGS),
     ),
     Command("acl token delete", "Delete an ACL token", _delete, flags=(*WHICH, *HTTP_FLAGS)),
     Command(
@@ -232,9 +251,9 @@ COMMANDS = (
             *WHICH,
             Flag("self", "Read the token that this command uses.", False),
             Flag("expanded", "Show the rules of all the token's policies.", False),
-            *acl.SHOWN,
+            *acl.OUTPUT_FLAGS,
             *HTTP_FLAGS,
         ),
     ),
-    Command("acl token list", "List ACL tokens", _list, flags=(*acl.SHOWN, *HTTP_FLAGS)),
+    Command("acl token list", "List ACL tokens", _list, flags=(*acl.OUTPUT_FLAGS, *HTTP_FLAGS)),
 )

@@ -14,7 +14,7 @@ import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from splitbrain.impl.commands._base import HELP, Command, say
+from splitbrain.impl.commands._base import HELP, Command, print_line
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.program import MACHINE_ERROR, OK, AgentFactory, Failed, Program, explain, program
 from splitbrain.impl.server.agent import Agent
@@ -26,7 +26,7 @@ def run(arguments: Sequence[str], make: AgentFactory = Agent) -> int:
     """Run an agent until it stops, and return the exit code. A test may pass `make` to build a broken
     agent."""
     if HELP & set(arguments):
-        say(usage())
+        print_line(usage())
         return OK
     try:
         made = program(["agent", *arguments], make)
@@ -36,9 +36,9 @@ def run(arguments: Sequence[str], make: AgentFactory = Agent) -> int:
         with _pid_file(made.config.pid_file), _data_directory(made.config) as directory:
             return _run_on_this_machine(made, directory)
     except Failed as failure:
-        return _complain(failure.code, str(failure))
+        return _report_failure(failure.code, str(failure))
     except OSError as error:
-        return _complain(MACHINE_ERROR, explain(error))
+        return _report_failure(MACHINE_ERROR, explain(error))
     except KeyboardInterrupt:  # interrupted during startup
         return OK
 
@@ -70,7 +70,7 @@ def _data_directory(config: AgentConfig) -> Iterator[Path]:
         yield Path(directory)
 
 
-def _complain(code: int, text: str) -> int:
+def _report_failure(code: int, text: str) -> int:
     sys.stderr.write(f"proconsul: {text}\n")
     return code
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from splitbrain.impl.commands._base import Command, Given, Refused
+from splitbrain.impl.commands._base import Arguments, Command, CommandFailed
 
 
-def _exec(given: Given) -> None:
-    raise Refused(
+def _refuse_exec(given: Arguments) -> None:
+    raise CommandFailed(
         "Remote execution is always disabled (disable_remote_exec): access to one agent would give control "
         "of all machines."
     )
 
 
-COMMANDS = (Command("exec", "Run a command on all nodes: switched off", _exec, "COMMAND"),)
+COMMANDS = (Command("exec", "Run a command on all nodes: switched off", _refuse_exec, "COMMAND"),)

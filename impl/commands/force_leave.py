@@ -5,15 +5,15 @@ Source: Consul, command/forceleave.
 
 from __future__ import annotations
 
-from splitbrain.impl.commands._base import Command, Flag, Given, WrongCommand
+from splitbrain.impl.commands._base import Arguments, Command, Flag, InvalidUsage
 from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 
-def _force_leave(given: Given) -> None:
+def _force_leave(given: Arguments) -> None:
     if len(given.words) != 1:
-        raise WrongCommand("A single node name must be specified to force leave.")
+        raise InvalidUsage("A single node name must be specified to force leave.")
     query = {name: "1" for name in ("prune", "wan") if given[name]}
-    Client(given).ask("PUT", f"/v1/agent/force-leave/{given.words[0]}", **query)
+    Client(given).request_json("PUT", f"/v1/agent/force-leave/{given.words[0]}", **query)
 
 
 COMMANDS = (

@@ -5,23 +5,31 @@ Source: Consul, command/join.
 
 from __future__ import annotations
 
-from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, complain, say
-from splitbrain.impl.commands._client import CLIENT_FLAGS, Answered, Client
+from splitbrain.impl.commands._base import (
+    Arguments,
+    Command,
+    CommandFailed,
+    Flag,
+    InvalidUsage,
+    print_error,
+    print_line,
+)
+from splitbrain.impl.commands._client import CLIENT_FLAGS, Client, ErrorResponse
 
 
-def _join(given: Given) -> None:
+def _join(given: Arguments) -> None:
     if not given.words:
-        raise WrongCommand("At least one address to join must be specified.")
+        raise InvalidUsage("At least one address to join must be specified.")
     client, joined = Client(given), 0
     for address in given.words:
         try:
-            client.ask("PUT", f"/v1/agent/join/{address}", wan="1" if given["wan"] else None)
+            client.request_json("PUT", f"/v1/agent/join/{address}", wan="1" if given["wan"] else None)
             joined += 1
-        except Answered as error:
-            complain(f"Error joining address '{address}': {error}")
+        except ErrorResponse as error:
+            print_error(f"Error joining address '{address}': {error}")
     if not joined:
-        raise Refused("Failed to join any nodes.")
-    say(f"Successfully joined cluster by contacting {joined} nodes.")
+        raise CommandFailed("Failed to join any nodes.")
+    print_line(f"Successfully joined cluster by contacting {joined} nodes.")
 
 
 COMMANDS = (

@@ -8,19 +8,19 @@ from __future__ import annotations
 import secrets
 from base64 import b64encode
 
-from splitbrain.impl.commands._base import Command, Given, say
+from splitbrain.impl.commands._base import Arguments, Command, print_line
 
 
-def _keygen(given: Given) -> None:
-    given.only(0)
-    say(b64encode(secrets.token_bytes(32)).decode())
+def _generate_key(given: Arguments) -> None:
+    given.require_positional(0)
+    print_line(b64encode(secrets.token_bytes(32)).decode())
 
 
 COMMANDS = (
     Command(
         "keygen",
         "Create a key for gossip encryption",
-        _keygen,
+        _generate_key,
         about="Creates a 32-byte key for the agents' `encrypt` setting.",
     ),
 )

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, say
+from splitbrain.impl.commands._base import Arguments, Command, CommandFailed, Flag, InvalidUsage, print_line
 from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 RELAY_FACTOR_MAX = 5
@@ -20,38 +20,38 @@ CHANGES = {
 }
 
 
-def _keyring(given: Given) -> None:
-    given.only(0)
+def _run_keyring(given: Arguments) -> None:
+    given.require_positional(0)
     asked = [name for name in ("list", "list-primary", *CHANGES) if given[name]]
     if not asked:
-        raise WrongCommand("expected one of -list, -list-primary, -install, -use and -remove")
+        raise InvalidUsage("expected one of -list, -list-primary, -install, -use and -remove")
     if len(asked) > 1:
-        raise WrongCommand("Only a single action is allowed")
+        raise InvalidUsage("Only a single action is allowed")
     (action,) = asked
     relay_factor = given["relay-factor"]
     if not 0 <= relay_factor <= RELAY_FACTOR_MAX:
-        raise WrongCommand("Error parsing relay factor: Relay factor must be in range: [0, 5]")
+        raise InvalidUsage("Error parsing relay factor: Relay factor must be in range: [0, 5]")
     query = {"relay-factor": relay_factor or None, "local-only": "true" if given["local-only"] else None}
     client = Client(given)
     try:
         if action in CHANGES:
             if given["local-only"]:
-                raise WrongCommand(
+                raise InvalidUsage(
                     "Error validating local-only: local-only can only be set for list requests"
                 )
             method, doing = CHANGES[action]
-            say(f"==> {doing}")
-            client.ask(method, "/v1/operator/keyring", {"Key": given[action]}, **query)
+            print_line(f"==> {doing}")
+            client.request_json(method, "/v1/operator/keyring", {"Key": given[action]}, **query)
             return
         primary = action == "list-primary"
-        say(f"==> Gathering installed {'primary ' if primary else ''}encryption keys...")
-        for ring in client.ask("GET", "/v1/operator/keyring", **query):
-            say(_shown(ring, "PrimaryKeys" if primary else "Keys"))
-    except Refused as error:
-        raise Refused(f"error: {error}") from error
+        print_line(f"==> Gathering installed {'primary ' if primary else ''}encryption keys...")
+        for ring in client.request_json("GET", "/v1/operator/keyring", **query):
+            print_line(_format_ring(ring, "PrimaryKeys" if primary else "Keys"))
+    except CommandFailed as error:
+        raise CommandFailed(f"error: {error}") from error
 
 
-def _shown(ring: Mapping[str, Any], which: str) -> str:
+def _format_ring(ring: Mapping[str, Any], which: str) -> str:
     """Format one pool's keys, each with the number of members that have it."""
     lines = ["", "WAN:" if ring["WAN"] else f"{ring['Datacenter']} (LAN):"]
     lines += [f"  ===> {name}: {message}" for name, message in ring.get("Messages", {}).items()]
@@ -63,7 +63,7 @@ COMMANDS = (
     Command(
         "keyring",
         "List and rotate the keys of gossip encryption",
-        _keyring,
+        _run_keyring,
         about="Rotates the keys of all running agents in all datacenters: -install the new key, -use it, "
         "-remove the old key. Repeat a failed step before you go on to the next.",
         flags=(

@@ -12,47 +12,55 @@ import posixpath
 from collections.abc import Mapping
 from typing import Any
 
-from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, content, say
-from splitbrain.impl.commands._client import HTTP_FLAGS, Answered, Client
+from splitbrain.impl.commands._base import (
+    Arguments,
+    Command,
+    CommandFailed,
+    Flag,
+    InvalidUsage,
+    print_line,
+    read_argument,
+)
+from splitbrain.impl.commands._client import HTTP_FLAGS, Client, ErrorResponse
 
 CAS = Flag("cas", "Only if the key has the given -modify-index.", False)
 MODIFY_INDEX = Flag("modify-index", "The expected index for -cas. 0: the key must not exist.", 0, "index")
 
 
-def _key(given: Given) -> str:
+def _key_argument(given: Arguments) -> str:
     """Return the optional KEY argument, without a leading slash."""
-    words = given.only(0, 1)
+    words = given.require_positional(0, 1)
     return words[0].removeprefix("/") if words else ""
 
 
-def _find(client: Client, key: str, **query: Any) -> Any:
+def _fetch_keys(client: Client, key: str, **query: Any) -> Any:
     try:
-        return client.find(f"/v1/kv/{key}", **query)
-    except Answered as error:
-        raise Refused(f"Error querying Consul agent: {error}") from error
+        return client.get_or_none(f"/v1/kv/{key}", **query)
+    except ErrorResponse as error:
+        raise CommandFailed(f"Error querying Consul agent: {error}") from error
 
 
-def _get(given: Given) -> None:
-    key = _key(given)
+def _get(given: Arguments) -> None:
+    key = _key_argument(given)
     if not key and not (given["recurse"] or given["keys"]):
-        raise Refused("Error! Missing KEY argument")
+        raise CommandFailed("Error! Missing KEY argument")
     client = Client(given)
     if given["keys"] and not given["recurse"]:
-        for name in _find(client, key, keys="", separator=given["separator"]) or ():
-            say(name)
+        for name in _fetch_keys(client, key, keys="", separator=given["separator"]) or ():
+            print_line(name)
         return
-    found = _find(client, key, recurse="" if given["recurse"] else None)
+    found = _fetch_keys(client, key, recurse="" if given["recurse"] else None)
     if given["recurse"]:
-        shown = [_shown(pair, given, named=True) for pair in found or ()]
+        shown = [_format_pair(pair, given, named=True) for pair in found or ()]
         if shown:
-            say((b"\n\n" if given["detailed"] else b"\n").join(shown))
+            print_line((b"\n\n" if given["detailed"] else b"\n").join(shown))
     elif not found:
-        raise Refused(f"Error! No key exists at: {key}")
+        raise CommandFailed(f"Error! No key exists at: {key}")
     else:
-        say(_shown(found[0], given, named=False))
+        print_line(_format_pair(found[0], given, named=False))
 
 
-def _shown(pair: Mapping[str, Any], given: Given, *, named: bool) -> bytes:
+def _format_pair(pair: Mapping[str, Any], given: Arguments, *, named: bool) -> bytes:
     only_key = given["keys"] and given["recurse"]
     encoded = (pair["Value"] or "").encode()
     value = encoded if given["base64"] else base64.b64decode(encoded)
@@ -65,21 +73,21 @@ def _shown(pair: Mapping[str, Any], given: Given, *, named: bool) -> bytes:
     return b"\n".join(lines if only_key else [*lines, f"{'Value':<17}".encode() + value])
 
 
-def _put(given: Given) -> None:
+def _put(given: Arguments) -> None:
     if not given.words:
-        raise Refused("Error! Missing KEY argument")
-    key, *data = given.only(1, 2)
+        raise CommandFailed("Error! Missing KEY argument")
+    key, *data = given.require_positional(1, 2)
     if key.startswith("/"):
-        raise Refused(f"Error! Failed writing data: Invalid key. Key must not begin with a '/': {key}")
-    value = content(data[0]) if data else b""
+        raise CommandFailed(f"Error! Failed writing data: Invalid key. Key must not begin with a '/': {key}")
+    value = read_argument(data[0]) if data else b""
     if given["base64"]:
         try:
             value = base64.b64decode(value, validate=True)
         except ValueError as error:
-            raise Refused(f"Error! Cannot base 64 decode data: {error}") from error
+            raise CommandFailed(f"Error! Cannot base 64 decode data: {error}") from error
     session, acquires, releases = given["session"], given["acquire"], given["release"]
     if (acquires or releases) and not session:
-        raise Refused("Error! Missing -session (required with -acquire and -release)")
+        raise CommandFailed("Error! Missing -session (required with -acquire and -release)")
     query: dict[str, Any] = {"flags": given["flags"] or None}
     what, failure = "Data written to", "Did not write to"
     if given["cas"]:
@@ -92,64 +100,67 @@ def _put(given: Given) -> None:
     elif releases:
         query["release"], what, failure = session, "Lock released on", "Did not release lock"
     try:
-        done = Client(given).ask("PUT", f"/v1/kv/{key}", value, **query)
-    except Answered as error:
-        raise Refused(f"Error! Failed writing data: {error}") from error
+        done = Client(given).request_json("PUT", f"/v1/kv/{key}", value, **query)
+    except ErrorResponse as error:
+        raise CommandFailed(f"Error! Failed writing data: {error}") from error
     if not done:
-        raise Refused(f"Error! {failure}")
-    say(f"Success! {what}: {key}")
+        raise CommandFailed(f"Error! {failure}")
+    print_line(f"Success! {what}: {key}")
 
 
-def _delete(given: Given) -> None:
-    key, cas, index, recurse = _key(given), given["cas"], given["modify-index"], given["recurse"]
+def _delete(given: Arguments) -> None:
+    key, cas, index, recurse = _key_argument(given), given["cas"], given["modify-index"], given["recurse"]
     if not key and not recurse:
-        raise Refused("Error! Missing KEY argument")
+        raise CommandFailed("Error! Missing KEY argument")
     if cas and not index:
-        raise Refused("Cannot delete a key that does not exist. Provide a -modify-index greater than than 0.")
+        raise CommandFailed(
+            "Cannot delete a key that does not exist. Provide a -modify-index greater than than 0."
+        )
     if index and not cas:
-        raise Refused("Cannot specify -modify-index without -cas!")
+        raise CommandFailed("Cannot specify -modify-index without -cas!")
     if recurse and cas:
-        raise Refused("Cannot specify both -cas and -recurse!")
+        raise CommandFailed("Cannot specify both -cas and -recurse!")
     query = {"recurse": "" if recurse else None, "cas": index if cas else None}
     try:
-        done = Client(given).ask("DELETE", f"/v1/kv/{key}", **query)
-    except Answered as error:
-        raise Refused(f"Error! Did not delete key {key}: {error}") from error
+        done = Client(given).request_json("DELETE", f"/v1/kv/{key}", **query)
+    except ErrorResponse as error:
+        raise CommandFailed(f"Error! Did not delete key {key}: {error}") from error
     if not done:
-        raise Refused(f"Error! Did not delete key {key}: CAS failed")
-    say(f"Success! Deleted keys with prefix: {key}" if recurse else f"Success! Deleted key: {key}")
+        raise CommandFailed(f"Error! Did not delete key {key}: CAS failed")
+    print_line(f"Success! Deleted keys with prefix: {key}" if recurse else f"Success! Deleted key: {key}")
 
 
-def _export(given: Given) -> None:
-    found = _find(Client(given), _key(given), recurse="") or ()
+def _export(given: Arguments) -> None:
+    found = _fetch_keys(Client(given), _key_argument(given), recurse="") or ()
     entries = [{"key": pair["Key"], "flags": pair["Flags"], "value": pair["Value"] or ""} for pair in found]
-    say(json.dumps(entries, indent="\t", ensure_ascii=False))
+    print_line(json.dumps(entries, indent="\t", ensure_ascii=False))
 
 
-def _import(given: Given) -> None:
+def _import(given: Arguments) -> None:
     if not given.words:
-        raise WrongCommand("Error! Missing DATA argument")
-    (argument,) = given.only(1)
+        raise InvalidUsage("Error! Missing DATA argument")
+    (argument,) = given.require_positional(1)
     if not argument:
-        raise WrongCommand("Error! Empty DATA argument")
+        raise InvalidUsage("Error! Empty DATA argument")
     client = Client(given)
     try:
         entries = [
-            (one["key"], one.get("flags", 0), one.get("value", "")) for one in json.loads(content(argument))
+            (one["key"], one.get("flags", 0), one.get("value", ""))
+            for one in json.loads(read_argument(argument))
         ]
     except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise Refused(f"Cannot unmarshal data: {error}") from error
+        raise CommandFailed(f"Cannot unmarshal data: {error}") from error
     for key, flags, encoded in entries:
         try:
             value = base64.b64decode(encoded, validate=True)
         except (binascii.Error, TypeError, ValueError) as error:
-            raise Refused(f"Error base 64 decoding value for key {key}: {error}") from error
+            raise CommandFailed(f"Error base 64 decoding value for key {key}: {error}") from error
         name = posixpath.normpath(posixpath.join(given["prefix"], key.lstrip("/"))) + "/" * key.endswith("/")
         try:
-            client.ask("PUT", f"/v1/kv/{name}", value, flags=flags)
-        except Answered as error:
-            raise Refused(f"Error! Failed writing data for key {name}: {error}") from error
-        say(f"Imported: {name}")
+            client.request_json("PUT", f"/v1/kv/{name}", value, flags=flags)
+        except ErrorResponse as error:
+            raise CommandFailed(f"Error! Failed writing data for key {name}: {error}") from error
+        print_line(f"Imported: {name}")
 
 
 COMMANDS = (

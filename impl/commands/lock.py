@@ -16,17 +16,17 @@ from collections.abc import Sequence
 from splitbrain.impl.commands._base import (
     DONE,
     NOT_DONE,
+    Arguments,
     Command,
+    CommandFailed,
     Flag,
-    Given,
-    Refused,
-    WrongCommand,
-    complain,
+    InvalidUsage,
+    print_error,
 )
-from splitbrain.impl.commands._client import HTTP_FLAGS, Answered, Client, Silent
+from splitbrain.impl.commands._client import HTTP_FLAGS, Client, ErrorResponse, NoResponse
 
 TTL_SECONDS = 15
-LOOK_SECONDS = 2.0
+RENEW_SECONDS = 2.0
 """How often the session is renewed and the lock is verified."""
 RETRY_SECONDS = 1.0
 GRACE_SECONDS = 5.0
@@ -41,29 +41,29 @@ class Lock:
     """A session that holds a lock on any one of several keys."""
 
     def __init__(self, client: Client, keys: Sequence[str], name: str) -> None:
-        """Create the session. Raises Answered or Silent."""
+        """Create the session. Raises ErrorResponse or NoResponse."""
         self._client = client
         self._keys = keys
         self._key = ""
         session = {"Name": name, "TTL": f"{TTL_SECONDS}s"}
-        self._session: str = client.ask("PUT", "/v1/session/create", session)["ID"]
-        self._heard = time.monotonic()
+        self._session: str = client.request_json("PUT", "/v1/session/create", session)["ID"]
+        self._last_contact = time.monotonic()
 
     def acquire(self, seconds: float) -> bool:
         """Try to lock one of the keys for up to `seconds` (0: forever), and return whether that succeeded.
 
-        Raises Answered or Silent.
+        Raises ErrorResponse or NoResponse.
         """
         deadline = time.monotonic() + seconds
         while True:
             for key in self._keys:
-                if self._client.ask("PUT", f"/v1/kv/{key}", acquire=self._session, flags=LOCK_FLAGS):
+                if self._client.request_json("PUT", f"/v1/kv/{key}", acquire=self._session, flags=LOCK_FLAGS):
                     self._key = key
                     return True
             if seconds and time.monotonic() >= deadline:
                 return False
             time.sleep(RETRY_SECONDS)
-            self._client.ask("PUT", f"/v1/session/renew/{self._session}")
+            self._client.request_json("PUT", f"/v1/session/renew/{self._session}")
 
     def is_held(self) -> bool:
         """Renew the session, and return whether it still holds the key.
@@ -72,42 +72,42 @@ class Lock:
         """
         renew, key = f"/v1/session/renew/{self._session}", f"/v1/kv/{self._key}"
         try:
-            renewed = self._client.send("PUT", renew, patience=TTL_SECONDS).json
-            pairs = self._client.send("GET", key, patience=TTL_SECONDS, consistent="").json
-        except (Answered, Silent) as error:
-            if isinstance(error, Answered) and error.status == 404:  # the session, or the key, is gone
+            renewed = self._client.send("PUT", renew, timeout=TTL_SECONDS).json
+            pairs = self._client.send("GET", key, timeout=TTL_SECONDS, consistent="").json
+        except (ErrorResponse, NoResponse) as error:
+            if isinstance(error, ErrorResponse) and error.status == 404:  # the session, or the key, is gone
                 return False
-            return time.monotonic() - self._heard < TTL_SECONDS
-        self._heard = time.monotonic()
+            return time.monotonic() - self._last_contact < TTL_SECONDS
+        self._last_contact = time.monotonic()
         return bool(renewed) and bool(pairs) and pairs[0].get("Session") == self._session
 
     def release(self) -> None:
         """Release the key and destroy the session, so that other contenders need not wait for the TTL."""
         try:
             if self._key:
-                self._client.ask("PUT", f"/v1/kv/{self._key}", release=self._session)
-            self._client.ask("PUT", f"/v1/session/destroy/{self._session}")
-        except (Answered, Silent) as error:
-            complain(f"the lock is free {2 * TTL_SECONDS} s after there is a leader again: {error}")
+                self._client.request_json("PUT", f"/v1/kv/{self._key}", release=self._session)
+            self._client.request_json("PUT", f"/v1/session/destroy/{self._session}")
+        except (ErrorResponse, NoResponse) as error:
+            print_error(f"the lock is free {2 * TTL_SECONDS} s after there is a leader again: {error}")
 
 
-def _lock(given: Given) -> int:
+def _run_lock(given: Arguments) -> int:
     if len(given.words) < 2:
-        raise WrongCommand("Key prefix and child command must be specified")
+        raise InvalidUsage("Key prefix and child command must be specified")
     if given["n"] < 1:
-        raise WrongCommand("-n: Lock holder limit must be positive")
-    patience = given.seconds("timeout") or given.seconds("try")
-    if patience < 0:
-        raise WrongCommand("-timeout: Timeout must be positive")
+        raise InvalidUsage("-n: Lock holder limit must be positive")
+    timeout = given.seconds("timeout") or given.seconds("try")
+    if timeout < 0:
+        raise InvalidUsage("-timeout: Timeout must be positive")
     prefix, *command = given.words
     first = f"{prefix.strip('/')}/.lock"
     keys = [first, *(f"{first}-{number}" for number in range(2, given["n"] + 1))]
     name = given["name"] or f"Consul lock for '{' '.join(command)}' at '{prefix.lstrip('/')}'"
     lock = Lock(Client(given), keys, name)
     try:
-        if not lock.acquire(patience):
-            raise Refused(f"no lock on {prefix} after {patience:g}s")
-        succeeded = _guarded(command, lock, given["shell"], given["pass-stdin"])
+        if not lock.acquire(timeout):
+            raise CommandFailed(f"no lock on {prefix} after {timeout:g}s")
+        succeeded = _run_while_locked(command, lock, given["shell"], given["pass-stdin"])
     finally:
         lock.release()
     if succeeded is None:
@@ -115,7 +115,7 @@ def _lock(given: Given) -> int:
     return COMMAND_FAILED if given["child-exit-code"] and not succeeded else DONE
 
 
-def _guarded(command: Sequence[str], lock: Lock, shell: bool, pass_stdin: bool) -> bool | None:
+def _run_while_locked(command: Sequence[str], lock: Lock, shell: bool, pass_stdin: bool) -> bool | None:
     """Run the command, forwarding signals to it. Returns whether it succeeded, or None if the lock was
     lost."""
     words = [os.environ.get("SHELL") or "/bin/sh", "-c", " ".join(command)] if shell else command
@@ -124,26 +124,26 @@ def _guarded(command: Sequence[str], lock: Lock, shell: bool, pass_stdin: bool) 
     try:
         child = subprocess.Popen(words, stdin=source, start_new_session=True, env=held)
     except OSError as error:
-        complain(f"Error executing handler: {words[0]}: {error.strerror}")
+        print_error(f"Error executing handler: {words[0]}: {error.strerror}")
         return False
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda number, frame: os.killpg(child.pid, number))
     while True:
         try:
-            code = child.wait(LOOK_SECONDS)
+            code = child.wait(RENEW_SECONDS)
         except subprocess.TimeoutExpired:
             if lock.is_held():
                 continue
-            complain("the lock is lost: ending the command")
-            _end(child)
+            print_error("the lock is lost: ending the command")
+            _terminate(child)
             return None
         if code:
             ended = f"exit status {code}" if code > 0 else f"signal: {signal.Signals(-code).name}"
-            complain(f"Error running handler: {ended}")
+            print_error(f"Error running handler: {ended}")
         return code == 0
 
 
-def _end(child: subprocess.Popen[bytes]) -> None:
+def _terminate(child: subprocess.Popen[bytes]) -> None:
     os.killpg(child.pid, signal.SIGTERM)
     try:
         child.wait(GRACE_SECONDS)
@@ -156,7 +156,7 @@ COMMANDS = (
     Command(
         "lock",
         "Run a command while holding a lock",
-        _lock,
+        _run_lock,
         "PREFIX COMMAND [ARGUMENTS...]",
         "Runs a command on one machine at a time, and ends it if the lock is lost. The command has "
         "CONSUL_LOCK_HELD=true. Exits with 1 if there was no lock, or if it was lost.",

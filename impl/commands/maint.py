@@ -5,43 +5,45 @@ Source: Consul, command/maint.
 
 from __future__ import annotations
 
-from splitbrain.impl.commands._base import Command, Flag, Given, WrongCommand, say
+from splitbrain.impl.commands._base import Arguments, Command, Flag, InvalidUsage, print_line
 from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 OF_NODE, OF_SERVICE = "_node_maintenance", "_service_maintenance:"
 
 
-def _maint(given: Given) -> None:
+def _run_maint(given: Arguments) -> None:
     enable, service, reason = given["enable"], given["service"], given["reason"]
     if enable and given["disable"]:
-        raise WrongCommand("Only one of -enable or -disable may be provided")
+        raise InvalidUsage("Only one of -enable or -disable may be provided")
     if reason and not enable:
-        raise WrongCommand("Reason may only be provided with -enable")
+        raise InvalidUsage("Reason may only be provided with -enable")
     if not enable and not given["disable"]:
         if service:
-            raise WrongCommand("Service requires either -enable or -disable")
+            raise InvalidUsage("Service requires either -enable or -disable")
         _list(Client(given))
         return
     path = f"/v1/agent/service/maintenance/{service}" if service else "/v1/agent/maintenance"
-    Client(given).ask("PUT", path, enable="true" if enable else "false", reason=reason or None)
+    Client(given).request_json("PUT", path, enable="true" if enable else "false", reason=reason or None)
     now = "enabled" if enable else "disabled"
-    say(f'Service maintenance is now {now} for "{service}"' if service else f"Node maintenance is now {now}")
+    print_line(
+        f'Service maintenance is now {now} for "{service}"' if service else f"Node maintenance is now {now}"
+    )
 
 
 def _list(client: Client) -> None:
-    node = client.ask("GET", "/v1/agent/self")["Config"]["NodeName"]
-    for id_, check in client.ask("GET", "/v1/agent/checks").items():
+    node = client.request_json("GET", "/v1/agent/self")["Config"]["NodeName"]
+    for id_, check in client.request_json("GET", "/v1/agent/checks").items():
         if id_ == OF_NODE:
-            say(f"Node:\n  Name:   {node}\n  Reason: {check['Notes']}\n")
+            print_line(f"Node:\n  Name:   {node}\n  Reason: {check['Notes']}\n")
         elif id_.startswith(OF_SERVICE):
-            say(f"Service:\n  ID:     {check['ServiceID']}\n  Reason: {check['Notes']}\n")
+            print_line(f"Service:\n  ID:     {check['ServiceID']}\n  Reason: {check['Notes']}\n")
 
 
 COMMANDS = (
     Command(
         "maint",
         "Take a node or a service out of service for a while",
-        _maint,
+        _run_maint,
         about="DNS and health queries omit a node or service that is under maintenance. Maintenance lasts "
         "until it is disabled, even across restarts. Without flags, the command lists everything under "
         "maintenance.",

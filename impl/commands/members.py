@@ -9,35 +9,43 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from splitbrain.impl.commands._base import Command, Flag, Given, WrongCommand, complain, say, table
+from splitbrain.impl.commands._base import (
+    Arguments,
+    Command,
+    Flag,
+    InvalidUsage,
+    format_table,
+    print_error,
+    print_line,
+)
 from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
-NOBODY = 2
+NO_MATCH = 2
 """The exit code if no member matches."""
 
 STATUS = {0: "none", 1: "alive", 2: "leaving", 3: "left", 4: "failed"}
 TYPES = {"consul": "server", "node": "client"}
 
 
-def _members(given: Given) -> int | None:
-    given.only(0)
+def _list_members(given: Arguments) -> int | None:
+    given.require_positional(0)
     try:
         status = re.compile(given["status"])
     except re.error as error:
-        raise WrongCommand(f"-status: Failed to compile status regexp: {error}") from None
+        raise InvalidUsage(f"-status: Failed to compile status regexp: {error}") from None
     wan = given["wan"]
-    everybody = Client(given).ask("GET", "/v1/agent/members", wan="1" if wan else None)
-    if wan and not everybody:
-        complain("this agent is a client, and knows no other datacenters: ask a server")
-    members = [member for member in everybody if status.search(STATUS[member["Status"]])]
+    unfiltered = Client(given).request_json("GET", "/v1/agent/members", wan="1" if wan else None)
+    if wan and not unfiltered:
+        print_error("this agent is a client, and knows no other datacenters: ask a server")
+    members = [member for member in unfiltered if status.search(STATUS[member["Status"]])]
     if not members:
-        return NOBODY
+        return NO_MATCH
     members.sort(key=lambda one: (one["Tags"].get("role") != "consul", one["Name"]))
-    say(_detailed(members) if given["detailed"] else _plain(members))
+    print_line(_format_detailed(members) if given["detailed"] else _format_plain(members))
     return None
 
 
-def _plain(members: Sequence[Mapping[str, Any]]) -> str:
+def _format_plain(members: Sequence[Mapping[str, Any]]) -> str:
     rows = [("Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Partition", "Segment")]
     for member in members:
         tags = member["Tags"]
@@ -45,20 +53,28 @@ def _plain(members: Sequence[Mapping[str, Any]]) -> str:
         build, protocol, datacenter = (tags.get(name, "") for name in ("build", "vsn", "dc"))
         segment = "<all>" if kind == "server" else "<default>"
         rows.append(
-            (*_known(member), kind, build.partition(":")[0], protocol, datacenter, "default", segment)
+            (
+                *_common_columns(member),
+                kind,
+                build.partition(":")[0],
+                protocol,
+                datacenter,
+                "default",
+                segment,
+            )
         )
-    return table(rows)
+    return format_table(rows)
 
 
-def _detailed(members: Sequence[Mapping[str, Any]]) -> str:
+def _format_detailed(members: Sequence[Mapping[str, Any]]) -> str:
     rows = [("Node", "Address", "Status", "Tags")]
     for member in members:
         tags = ",".join(f"{name}={value}" for name, value in sorted(member["Tags"].items()))
-        rows.append((*_known(member), tags))
-    return table(rows)
+        rows.append((*_common_columns(member), tags))
+    return format_table(rows)
 
 
-def _known(member: Mapping[str, Any]) -> tuple[str, str, str]:
+def _common_columns(member: Mapping[str, Any]) -> tuple[str, str, str]:
     host = f"[{member['Addr']}]" if ":" in member["Addr"] else member["Addr"]
     return member["Name"], f"{host}:{member['Port']}", STATUS[member["Status"]]
 
@@ -67,7 +83,7 @@ COMMANDS = (
     Command(
         "members",
         "List the members of the cluster",
-        _members,
+        _list_members,
         about="Lists the members that the agent knows, the servers first. Exits with 2 if there is none.",
         flags=(
             Flag("detailed", "Show all tags of each member.", False),

@@ -7,23 +7,23 @@ from __future__ import annotations
 
 import http.client
 
-from splitbrain.impl.commands._base import DONE, NOT_DONE, Command, Flag, Given, complain, say
+from splitbrain.impl.commands._base import DONE, NOT_DONE, Arguments, Command, Flag, print_error, print_line
 from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 
-def _monitor(given: Given) -> int:
-    given.only(0)
+def _monitor(given: Arguments) -> int:
+    given.require_positional(0)
     as_json = "" if given["log-json"] else None
     query = {"loglevel": given["log-level"], "logjson": as_json}
     try:
-        with Client(given).open("GET", "/v1/agent/monitor", patience=None, **query) as log:
+        with Client(given).open("GET", "/v1/agent/monitor", timeout=None, **query) as log:
             for line in log:
-                say(line.rstrip(b"\n"))
+                print_line(line.rstrip(b"\n"))
     except KeyboardInterrupt:
         return DONE
     except (OSError, http.client.HTTPException):
         pass
-    complain("\nRemote side ended the monitor! This usually means that it has exited or crashed.")
+    print_error("\nRemote side ended the monitor! This usually means that it has exited or crashed.")
     return NOT_DONE
 
 

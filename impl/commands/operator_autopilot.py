@@ -9,7 +9,15 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from splitbrain.impl.commands._base import FORMAT, Command, Flag, Given, Refused, WrongCommand, say
+from splitbrain.impl.commands._base import (
+    FORMAT,
+    Arguments,
+    Command,
+    CommandFailed,
+    Flag,
+    InvalidUsage,
+    print_line,
+)
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 
 PATH = "/v1/operator/autopilot/configuration"
@@ -38,18 +46,18 @@ SETTINGS = (
 )
 
 
-def _get(given: Given) -> None:
-    given.only(0)
-    for name, value in Client(given).ask("GET", PATH).items():
+def _get_config(given: Arguments) -> None:
+    given.require_positional(0)
+    for name, value in Client(given).request_json("GET", PATH).items():
         if not name.endswith("Index"):
             is_json = isinstance(value, bool) or name.endswith("Tag")
-            say(f"{name} = {json.dumps(value) if is_json else value}")
+            print_line(f"{name} = {json.dumps(value) if is_json else value}")
 
 
-def _set(given: Given) -> None:
-    given.only(0)
+def _set_config(given: Arguments) -> None:
+    given.require_positional(0)
     client = Client(given)
-    settings = client.ask("GET", PATH)
+    settings = client.request_json("GET", PATH)
     for flag, name, _, kind in SETTINGS:
         text = given[flag]
         if text is None:
@@ -57,18 +65,18 @@ def _set(given: Given) -> None:
         try:
             settings[name] = {"true": True, "false": False}[text.lower()] if kind is bool else kind(text)
         except (ValueError, KeyError):
-            raise WrongCommand(f"-{flag}: invalid value {text!r}") from None
-    if not client.ask("PUT", PATH, settings, cas=settings["ModifyIndex"]):
-        raise Refused("Configuration could not be atomically updated, please try again")
-    say("Configuration updated!")
+            raise InvalidUsage(f"-{flag}: invalid value {text!r}") from None
+    if not client.request_json("PUT", PATH, settings, cas=settings["ModifyIndex"]):
+        raise CommandFailed("Configuration could not be atomically updated, please try again")
+    print_line("Configuration updated!")
 
 
-def _state(given: Given) -> None:
-    given.only(0)
-    as_json = given.json()
-    state = Client(given).ask("GET", "/v1/operator/autopilot/state")
+def _print_state(given: Arguments) -> None:
+    given.require_positional(0)
+    as_json = given.is_json_format()
+    state = Client(given).request_json("GET", "/v1/operator/autopilot/state")
     if as_json:
-        say(json.dumps(state, indent=4))
+        print_line(json.dumps(state, indent=4))
         return
     lines = [
         f"Healthy:                      {str(state['Healthy']).lower()}",
@@ -80,11 +88,11 @@ def _state(given: Given) -> None:
         "Servers:",
     ]
     for server in state["Servers"].values():
-        lines += _server(server)
-    say("\n".join(lines))
+        lines += _format_server(server)
+    print_line("\n".join(lines))
 
 
-def _server(server: Mapping[str, Any]) -> list[str]:
+def _format_server(server: Mapping[str, Any]) -> list[str]:
     shown = (
         ("Name", "Name"),
         ("Address", "Address"),
@@ -104,14 +112,17 @@ def _server(server: Mapping[str, Any]) -> list[str]:
 
 COMMANDS = (
     Command("operator autopilot", "Configure the automatic management of servers"),
-    Command("operator autopilot get-config", "Show the settings", _get, flags=HTTP_FLAGS),
+    Command("operator autopilot get-config", "Show the settings", _get_config, flags=HTTP_FLAGS),
     Command(
         "operator autopilot set-config",
         "Change settings",
-        _set,
+        _set_config,
         flags=(*(Flag(flag, about, None) for flag, _, about, _ in SETTINGS), *HTTP_FLAGS),
     ),
     Command(
-        "operator autopilot state", "Show the health of the servers", _state, flags=(FORMAT, *HTTP_FLAGS)
+        "operator autopilot state",
+        "Show the health of the servers",
+        _print_state,
+        flags=(FORMAT, *HTTP_FLAGS),
     ),
 )

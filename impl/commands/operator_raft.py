@@ -8,7 +8,15 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, say, table
+from splitbrain.impl.commands._base import (
+    Arguments,
+    Command,
+    CommandFailed,
+    Flag,
+    InvalidUsage,
+    format_table,
+    print_line,
+)
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 
 # Consul's columns, plus "Alive": whether the peer is in contact with the leader.
@@ -18,14 +26,14 @@ COLUMNS = (
 )
 
 
-def _list_peers(given: Given) -> None:
-    given.only(0)
-    peers = Client(given).ask("GET", "/v1/operator/raft/configuration")["Servers"]
+def _list_peers(given: Arguments) -> None:
+    given.require_positional(0)
+    peers = Client(given).request_json("GET", "/v1/operator/raft/configuration")["Servers"]
     latest = next((peer["LastIndex"] for peer in peers if peer["Leader"]), 0)
-    say(table([COLUMNS, *(_row(peer, latest) for peer in peers)]))
+    print_line(format_table([COLUMNS, *(_peer_row(peer, latest) for peer in peers)]))
 
 
-def _row(peer: Mapping[str, Any], latest: int) -> tuple[str, ...]:
+def _peer_row(peer: Mapping[str, Any], latest: int) -> tuple[str, ...]:
     behind = latest - peer["LastIndex"]
     trails = "-" if peer["Leader"] else f"{behind} commit{'' if behind == 1 else 's'}"
     return (
@@ -41,23 +49,25 @@ def _row(peer: Mapping[str, Any], latest: int) -> tuple[str, ...]:
     )
 
 
-def _remove_peer(given: Given) -> None:
-    given.only(0)
+def _remove_peer(given: Arguments) -> None:
+    given.require_positional(0)
     named = [(name, given[name]) for name in ("address", "id") if given[name]]
     if not named:
-        raise WrongCommand("an address or id is required for the peer to remove")
+        raise InvalidUsage("an address or id is required for the peer to remove")
     if len(named) > 1:
-        raise WrongCommand("cannot give both an address and id")
+        raise InvalidUsage("cannot give both an address and id")
     ((name, value),) = named
-    Client(given).ask("DELETE", "/v1/operator/raft/peer", **{name: value})
-    say(f'Removed peer with {name} "{value}"')
+    Client(given).request_json("DELETE", "/v1/operator/raft/peer", **{name: value})
+    print_line(f'Removed peer with {name} "{value}"')
 
 
-def _transfer_leader(given: Given) -> None:
-    given.only(0)
-    if not Client(given).ask("PUT", "/v1/operator/raft/transfer-leader", id=given["id"] or None)["Success"]:
-        raise Refused("Failed to transfer leadership: no server took over, so the leader is unchanged")
-    say("Success")
+def _transfer_leader(given: Arguments) -> None:
+    given.require_positional(0)
+    if not Client(given).request_json("PUT", "/v1/operator/raft/transfer-leader", id=given["id"] or None)[
+        "Success"
+    ]:
+        raise CommandFailed("Failed to transfer leadership: no server took over, so the leader is unchanged")
+    print_line("Success")
 
 
 COMMANDS = (

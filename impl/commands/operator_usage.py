@@ -7,34 +7,38 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from splitbrain.impl.commands._base import Command, Flag, Given, WrongCommand, say, table
+from splitbrain.impl.commands._base import Arguments, Command, Flag, InvalidUsage, format_table, print_line
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 
 
-def _instances(given: Given) -> None:
-    given.only(0)
+def _print_usage(given: Arguments) -> None:
+    given.require_positional(0)
     everywhere = given["all-datacenters"]
     if given["billable"] and given["connect"]:
-        raise WrongCommand("Cannot specify both -billable and -connect flags")
-    usage = Client(given).ask("GET", "/v1/operator/usage", **({"global": ""} if everywhere else {}))["Usage"]
+        raise InvalidUsage("Cannot specify both -billable and -connect flags")
+    usage = Client(given).request_json("GET", "/v1/operator/usage", **({"global": ""} if everywhere else {}))[
+        "Usage"
+    ]
     datacenters = sorted(usage.items())
     if not given["connect"]:
         ordinary = {name: one["BillableServiceInstances"] for name, one in datacenters}
-        say(f"Billable Service Instances Total: {sum(ordinary.values())}")
+        print_line(f"Billable Service Instances Total: {sum(ordinary.values())}")
         for name, count in ordinary.items():
-            say(f"{name} Billable Service Instances: {count}")
+            print_line(f"{name} Billable Service Instances: {count}")
         rows = [(name, str(one["Services"]), str(ordinary[name])) for name, one in datacenters]
-        _show("Billable Services", ("Datacenter", "Services", "Service instances"), rows, everywhere)
+        _print_table("Billable Services", ("Datacenter", "Services", "Service instances"), rows, everywhere)
     if not given["billable"]:
         mesh = [
             (name, kind, str(count))
             for name, one in datacenters
             for kind, count in sorted(one["ConnectServiceInstances"].items())
         ]
-        _show("Connect Services", ("Datacenter", "Type", "Service instances"), mesh, everywhere)
+        _print_table("Connect Services", ("Datacenter", "Type", "Service instances"), mesh, everywhere)
 
 
-def _show(title: str, columns: tuple[str, ...], rows: Sequence[tuple[str, ...]], everywhere: bool) -> None:
+def _print_table(
+    title: str, columns: tuple[str, ...], rows: Sequence[tuple[str, ...]], everywhere: bool
+) -> None:
     """Print a titled table. For all datacenters, include the datacenter column and a row of totals."""
     shown = [columns, *rows]
     if everywhere:
@@ -42,7 +46,7 @@ def _show(title: str, columns: tuple[str, ...], rows: Sequence[tuple[str, ...]],
             str(sum(map(int, column))) if column[0].isdecimal() else "" for column in zip(*rows, strict=True)
         ]
         shown += [("", "", ""), ("Total", *sums[1:])]
-    say(f"\n{title}\n{table(shown if everywhere else [row[1:] for row in shown], gap=6)}")
+    print_line(f"\n{title}\n{format_table(shown if everywhere else [row[1:] for row in shown], gap=6)}")
 
 
 COMMANDS = (
@@ -50,7 +54,7 @@ COMMANDS = (
     Command(
         "operator usage instances",
         "Count services and their instances",
-        _instances,
+        _print_usage,
         flags=(
             Flag("billable", "Only ordinary services.", False),
             Flag("connect", "Only the instances of a service mesh.", False),

@@ -5,16 +5,16 @@ Source: Consul, command/reload.
 
 from __future__ import annotations
 
-from splitbrain.impl.commands._base import Command, Given, say
+from splitbrain.impl.commands._base import Arguments, Command, print_line
 from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 
 
-def _reload(given: Given) -> None:
-    given.only(0)
-    waiting = Client(given).ask("PUT", "/v1/agent/reload")["AfterRestart"]
-    say("Configuration reload triggered")
+def _reload(given: Arguments) -> None:
+    given.require_positional(0)
+    waiting = Client(given).request_json("PUT", "/v1/agent/reload")["AfterRestart"]
+    print_line("Configuration reload triggered")
     if waiting:
-        say(f"Only a restart changes {', '.join(waiting)}")
+        print_line(f"Only a restart changes {', '.join(waiting)}")
 
 
 COMMANDS = (

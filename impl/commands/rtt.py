@@ -7,46 +7,46 @@ from __future__ import annotations
 
 import msgspec
 
-from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, say
+from splitbrain.impl.commands._base import Arguments, Command, CommandFailed, Flag, InvalidUsage, print_line
 from splitbrain.impl.commands._client import CLIENT_FLAGS, Client
 from splitbrain.impl.gossip import Coordinate
 
 
-def _rtt(given: Given) -> None:
+def _estimate_rtt(given: Arguments) -> None:
     nodes, wan = list(given.words), given["wan"]
     if not 1 <= len(nodes) <= 2:
-        raise WrongCommand("One or two node names must be specified")
+        raise InvalidUsage("One or two node names must be specified")
     client = Client(given)
     if len(nodes) == 1:
-        own = client.ask("GET", "/v1/agent/self")["Config"]
+        own = client.request_json("GET", "/v1/agent/self")["Config"]
         nodes.append(f"{own['NodeName']}.{own['Datacenter']}" if wan else own["NodeName"])
-    one, other = (_coordinate(client, node, wan) for node in nodes)
+    one, other = (_fetch_coordinate(client, node, wan) for node in nodes)
     milliseconds = one.distance_to(other) * 1000
     pool = "WAN" if wan else "LAN"
-    say(f"Estimated {nodes[0]} <-> {nodes[1]} rtt: {milliseconds:.3f} ms (using {pool} coordinates)")
+    print_line(f"Estimated {nodes[0]} <-> {nodes[1]} rtt: {milliseconds:.3f} ms (using {pool} coordinates)")
 
 
-def _coordinate(client: Client, node: str, wan: bool) -> Coordinate:
+def _fetch_coordinate(client: Client, node: str, wan: bool) -> Coordinate:
     name = node
     if wan:
         name, dot, datacenter = node.rpartition(".")
         if not dot:
-            raise WrongCommand("Node names must be specified as <node name>.<datacenter> with -wan")
-        maps = client.ask("GET", "/v1/coordinate/datacenters")
+            raise InvalidUsage("Node names must be specified as <node name>.<datacenter> with -wan")
+        maps = client.request_json("GET", "/v1/coordinate/datacenters")
         entries = [one for there in maps if there["Datacenter"] == datacenter for one in there["Coordinates"]]
     else:
-        entries = client.ask("GET", "/v1/coordinate/nodes")
+        entries = client.request_json("GET", "/v1/coordinate/nodes")
     for entry in entries:
         if entry["Node"].lower() in (name.lower(), node.lower()):
             return msgspec.convert(entry["Coord"], Coordinate)
-    raise Refused(f'Could not find a coordinate for node "{node}": the node is unknown or new')
+    raise CommandFailed(f'Could not find a coordinate for node "{node}": the node is unknown or new')
 
 
 COMMANDS = (
     Command(
         "rtt",
         "Estimate the round trip time between two nodes",
-        _rtt,
+        _estimate_rtt,
         "NODE [NODE]",
         "Estimates the round trip time between two nodes from their network coordinates. The second node "
         "defaults to the agent's. With -wan both are servers, named NODE.DATACENTER.",

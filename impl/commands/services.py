@@ -9,12 +9,21 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, pairs, say
-from splitbrain.impl.commands._client import HTTP_FLAGS, Answered, Client
+from splitbrain.impl.commands._base import (
+    Arguments,
+    Command,
+    CommandFailed,
+    Flag,
+    InvalidUsage,
+    parse_pairs,
+    print_line,
+)
+from splitbrain.impl.commands._client import HTTP_FLAGS, Client, ErrorResponse
 
 
-def _of_files(files: Sequence[str]) -> list[Mapping[str, Any]]:
-    """Return the service definitions in these configuration files. Raises Refused if a file is invalid."""
+def _services_from_files(files: Sequence[str]) -> list[Mapping[str, Any]]:
+    """Return the service definitions in these configuration files. Raises CommandFailed if a file is
+    invalid."""
     from splitbrain.impl.config import BrokenConfig
     from splitbrain.impl.settings.files import read
 
@@ -24,32 +33,32 @@ def _of_files(files: Sequence[str]) -> list[Mapping[str, Any]]:
             for settings in read(Path(file), "", []):
                 services += settings.get("services", [])
         except BrokenConfig as error:
-            raise Refused(f"Error: {error}") from error
+            raise CommandFailed(f"Error: {error}") from error
     return services
 
 
-def _register(given: Given) -> None:
+def _register(given: Arguments) -> None:
     if not given.words and not given["name"]:
-        raise WrongCommand("Service registration requires at least one argument or flags.")
+        raise InvalidUsage("Service registration requires at least one argument or flags.")
     if given.words and given["name"]:
-        raise WrongCommand("Service registration requires arguments or -id, not both.")
-    services = _of_files(given.words) if given.words else [_of_flags(given)]
+        raise InvalidUsage("Service registration requires arguments or -id, not both.")
+    services = _services_from_files(given.words) if given.words else [_service_from_flags(given)]
     client = Client(given)
     for service in services:
         name = service.get("name") or service.get("Name")
         try:
-            client.ask("PUT", "/v1/agent/service/register", service)
-        except Answered as error:
-            raise Refused(f'Error registering service "{name}": {error}') from error
-        say(f"Registered service: {name}")
+            client.request_json("PUT", "/v1/agent/service/register", service)
+        except ErrorResponse as error:
+            raise CommandFailed(f'Error registering service "{name}": {error}') from error
+        print_line(f"Registered service: {name}")
 
 
-def _of_flags(given: Given) -> Mapping[str, Any]:
+def _service_from_flags(given: Arguments) -> Mapping[str, Any]:
     addresses = {}
-    for name, address in pairs(given["tagged-address"], "tagged-address").items():
+    for name, address in parse_pairs(given["tagged-address"], "tagged-address").items():
         host, colon, port = address.rpartition(":")
         if not colon or not port.isdecimal():
-            raise WrongCommand(f"Invalid Tagged Address: {address!r} is not ADDRESS:PORT")
+            raise InvalidUsage(f"Invalid Tagged Address: {address!r} is not ADDRESS:PORT")
         addresses[name] = {"Address": host.strip("[]"), "Port": int(port)}
     service = {
         "Kind": given["kind"],
@@ -59,26 +68,26 @@ def _of_flags(given: Given) -> Mapping[str, Any]:
         "Port": given["port"],
         "SocketPath": given["socket"],
         "Tags": list(given["tag"]),
-        "Meta": pairs(given["meta"], "meta"),
+        "Meta": parse_pairs(given["meta"], "meta"),
         "TaggedAddresses": addresses,
     }
     return {name: value for name, value in service.items() if value}
 
 
-def _deregister(given: Given) -> None:
+def _deregister(given: Arguments) -> None:
     if not given.words and not given["id"]:
-        raise WrongCommand("Service deregistration requires at least one argument or -id.")
+        raise InvalidUsage("Service deregistration requires at least one argument or -id.")
     if given.words and given["id"]:
-        raise WrongCommand("Service deregistration requires arguments or -id, not both.")
-    services = _of_files(given.words) if given.words else [{"id": given["id"]}]
+        raise InvalidUsage("Service deregistration requires arguments or -id, not both.")
+    services = _services_from_files(given.words) if given.words else [{"id": given["id"]}]
     client = Client(given)
     for service in services:
         id_ = service.get("id") or service.get("ID") or service.get("name") or service.get("Name")
         try:
-            client.ask("PUT", f"/v1/agent/service/deregister/{id_}")
-        except Answered as error:
-            raise Refused(f'Error deregistering service "{id_}": {error}') from error
-        say(f"Deregistered service: {id_}")
+            client.request_json("PUT", f"/v1/agent/service/deregister/{id_}")
+        except ErrorResponse as error:
+            raise CommandFailed(f'Error deregistering service "{id_}": {error}') from error
+        print_line(f"Deregistered service: {id_}")
 
 
 COMMANDS = (

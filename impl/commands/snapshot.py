@@ -13,7 +13,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from splitbrain.impl.commands._base import FORMAT, Command, Flag, Given, Refused, WrongCommand, say, table
+from splitbrain.impl.commands._base import (
+    FORMAT,
+    Arguments,
+    Command,
+    CommandFailed,
+    Flag,
+    InvalidUsage,
+    format_table,
+    print_line,
+)
 from splitbrain.impl.commands._client import HTTP_FLAGS, Client
 from splitbrain.impl.formats.snapshot_archive import BrokenArchive, unpack
 
@@ -21,16 +30,16 @@ RESTORE_SECONDS = 3600.0
 """The timeout for saving or restoring, which can take long for a large state."""
 
 
-def _file(given: Given) -> Path:
+def _file_argument(given: Arguments) -> Path:
     if not given.words:
-        raise WrongCommand("Missing FILE argument")
-    return Path(given.only(1)[0])
+        raise InvalidUsage("Missing FILE argument")
+    return Path(given.require_positional(1)[0])
 
 
-def _save(given: Given) -> None:
+def _save(given: Arguments) -> None:
     """Save a snapshot. An existing file is replaced only after the new one is synced and verified."""
-    file = _file(given)
-    answer = Client(given).send("GET", "/v1/snapshot", patience=RESTORE_SECONDS)
+    file = _file_argument(given)
+    answer = Client(given).send("GET", "/v1/snapshot", timeout=RESTORE_SECONDS)
     unverified = file.with_name(f"{file.name}.unverified")
     try:
         with open(os.open(unverified, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as out:
@@ -40,28 +49,28 @@ def _save(given: Given) -> None:
         asyncio.run(unpack(unverified.read_bytes()))
         unverified.replace(file)
     except BrokenArchive as error:
-        raise Refused(f"Error verifying snapshot file: {error}") from error
+        raise CommandFailed(f"Error verifying snapshot file: {error}") from error
     except OSError as error:
-        raise Refused(f"Error writing snapshot file: {error}") from error
+        raise CommandFailed(f"Error writing snapshot file: {error}") from error
     finally:
         unverified.unlink(missing_ok=True)
-    say(f"Saved and verified snapshot to index {answer.index}")
+    print_line(f"Saved and verified snapshot to index {answer.index}")
 
 
-def _restore(given: Given) -> None:
+def _restore(given: Arguments) -> None:
     try:
-        archive = _file(given).read_bytes()
+        archive = _file_argument(given).read_bytes()
     except OSError as error:
-        raise Refused(f"Error opening snapshot file: {error}") from error
-    Client(given).send("PUT", "/v1/snapshot", archive, patience=RESTORE_SECONDS)
-    say("Restored snapshot")
+        raise CommandFailed(f"Error opening snapshot file: {error}") from error
+    Client(given).send("PUT", "/v1/snapshot", archive, timeout=RESTORE_SECONDS)
+    print_line("Restored snapshot")
 
 
 # --- Inspecting a snapshot
 
 
 @dataclass(slots=True)
-class _Sum:
+class _Totals:
     """The total size and count of a group of rows."""
 
     size: int = 0
@@ -73,76 +82,77 @@ class _Sum:
 
 
 @dataclass(slots=True)
-class _Content:
-    tables: dict[str, _Sum] = field(default_factory=dict)
-    keys: dict[str, _Sum] = field(default_factory=dict)
+class _Summary:
+    tables: dict[str, _Totals] = field(default_factory=dict)
+    keys: dict[str, _Totals] = field(default_factory=dict)
 
 
-def _inspect(given: Given) -> None:
-    as_json = given.json()
+def _inspect(given: Arguments) -> None:
+    as_json = given.is_json_format()
     try:
-        meta, state = asyncio.run(unpack(_file(given).read_bytes()))
+        meta, state = asyncio.run(unpack(_file_argument(given).read_bytes()))
     except OSError as error:
-        raise Refused(f"Error opening snapshot file: {error}") from error
+        raise CommandFailed(f"Error opening snapshot file: {error}") from error
     except BrokenArchive as error:
-        raise Refused(f"Error reading snapshot: {error}") from error
-    content = _content(state, given["kvdepth"] if given["kvdetails"] else 0, given["kvfilter"])
+        raise CommandFailed(f"Error reading snapshot: {error}") from error
+    content = _summarize(state, given["kvdepth"] if given["kvdetails"] else 0, given["kvfilter"])
     if as_json:
-        say(json.dumps(_json(meta, content, given["kvdetails"]), indent=3))
+        print_line(json.dumps(_summary_json(meta, content, given["kvdetails"]), indent=3))
         return
     about = [(f" {name}", str(meta[name])) for name in ("ID", "Size", "Index", "Term", "Version")]
-    parts = [table(about), _sums("Type", content.tables)]
+    parts = [format_table(about), _format_totals("Type", content.tables)]
     if given["kvdetails"]:
-        parts.append(_sums("Key Name", content.keys))
-    say("\n\n".join(parts))
+        parts.append(_format_totals("Key Name", content.keys))
+    print_line("\n\n".join(parts))
 
 
-def _content(state: bytes, depth: int, prefix: str) -> _Content:
-    """Sum up a state's rows by table, and its keys by prefix. Raises Refused if the state is corrupt."""
+def _summarize(state: bytes, depth: int, prefix: str) -> _Summary:
+    """Sum up a state's rows by table, and its keys by prefix. Raises CommandFailed if the state is
+    corrupt."""
     from splitbrain.impl.features import TABLES, kv  # Imported here, because no other command needs them.
     from splitbrain.impl.state import GarbledSnapshot
     from splitbrain.impl.state.machine import read_snapshot
 
-    content = _Content()
+    content = _Summary()
     try:
         for chunk in read_snapshot(TABLES, state)[1]:
-            content.tables.setdefault(chunk.table, _Sum()).add(chunk.bytes, len(chunk.rows))
+            content.tables.setdefault(chunk.table, _Totals()).add(chunk.bytes, len(chunk.rows))
             if not depth or chunk.table != kv.PAIRS.name:
                 continue
             for pair in chunk.rows:
                 if pair.key.startswith(prefix):
                     name = "/".join(pair.key.split("/")[:depth])
-                    content.keys.setdefault(name, _Sum()).add(len(pair.key.encode()) + len(pair.value))
+                    content.keys.setdefault(name, _Totals()).add(len(pair.key.encode()) + len(pair.value))
     except GarbledSnapshot as error:
-        raise Refused(f"Error extracting snapshot data: {error}") from error
+        raise CommandFailed(f"Error extracting snapshot data: {error}") from error
     return content
 
 
-def _sorted(sums: Mapping[str, _Sum]) -> list[tuple[str, _Sum]]:
+def _sort_by_size(sums: Mapping[str, _Totals]) -> list[tuple[str, _Totals]]:
     return sorted(sums.items(), key=lambda item: (-item[1].size, item[0]))
 
 
-def _json(meta: Mapping[str, Any], content: _Content, with_keys: bool) -> dict[str, Any]:
-    def shown(sums: Mapping[str, _Sum]) -> list[dict[str, Any]]:
-        return [{"Name": name, "Sum": one.size, "Count": one.count} for name, one in _sorted(sums)]
+def _summary_json(meta: Mapping[str, Any], content: _Summary, with_keys: bool) -> dict[str, Any]:
+    def totals_json(sums: Mapping[str, _Totals]) -> list[dict[str, Any]]:
+        return [{"Name": name, "Sum": one.size, "Count": one.count} for name, one in _sort_by_size(sums)]
 
     return {
         "Meta": {name: meta[name] for name in ("ID", "Size", "Index", "Term", "Version")},
-        "Stats": shown(content.tables),
-        "StatsKV": shown(content.keys) if with_keys else None,
+        "Stats": totals_json(content.tables),
+        "StatsKV": totals_json(content.keys) if with_keys else None,
         "TotalSize": sum(one.size for one in content.tables.values()),
         "TotalSizeKV": sum(one.size for one in content.keys.values()),
     }
 
 
-def _sums(title: str, sums: Mapping[str, _Sum]) -> str:
+def _format_totals(title: str, sums: Mapping[str, _Totals]) -> str:
     line = (" ----", "----", "----")
-    rows = [(f" {name}", str(one.count), _bytes(one.size)) for name, one in _sorted(sums)]
-    total = (" Total", "", _bytes(sum(one.size for one in sums.values())))
-    return table([(f" {title}", "Count", "Size"), line, *rows, line, total])
+    rows = [(f" {name}", str(one.count), _format_size(one.size)) for name, one in _sort_by_size(sums)]
+    total = (" Total", "", _format_size(sum(one.size for one in sums.values())))
+    return format_table([(f" {title}", "Count", "Size"), line, *rows, line, total])
 
 
-def _bytes(size: int) -> str:
+def _format_size(size: int) -> str:
     """Format a size in bytes for display, such as `1.7KB`."""
     if not size:
         return "0"

@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, say
+from splitbrain.impl.commands._base import Arguments, Command, CommandFailed, Flag, InvalidUsage, print_line
 
 DOMAIN = "#DOMAIN#"
 """The placeholder in file names for the value of -domain."""
@@ -23,34 +23,34 @@ WARNING = """==> WARNING: Server Certificates grants authority to become a
     that are not server nodes. Store them as securely as CA keys."""
 
 
-def _make_authority(given: Given) -> None:
+def _make_authority(given: Arguments) -> None:
     from splitbrain.impl.tls.certificates import make_authority
 
-    given.only(0)
+    given.require_positional(0)
     domain = given["domain"]
     _check_days(given)
     if given["additional-name-constraint"] and not given["name-constraint"]:
-        raise WrongCommand("-additional-name-constraint requires -name-constraint")
+        raise InvalidUsage("-additional-name-constraint requires -name-constraint")
     allowed = [*given["additional-name-constraint"], domain, "localhost"] if given["name-constraint"] else []
     certificate, key = Path(f"{domain}-agent-ca.pem"), Path(f"{domain}-agent-ca-key.pem")
     for path in (certificate, key):
         if path.exists():
-            raise Refused(f"{path} already exists.")
+            raise CommandFailed(f"{path} already exists.")
     made = make_authority(given["common-name"], given["days"], allowed)
     _save(certificate, made[0], 0o644)
     _save(key, made[1], 0o600)
 
 
-def _make_certificate(given: Given) -> None:
+def _make_certificate(given: Arguments) -> None:
     from splitbrain.impl.tls.certificates import NoAuthority, make_certificate
 
-    given.only(0)
+    given.require_positional(0)
     kinds = [kind for kind in ("server", "client", "cli") if given[kind]]
     if len(kinds) != 1:
-        raise WrongCommand("Please provide either -server, -client, or -cli")
+        raise InvalidUsage("Please provide either -server, -client, or -cli")
     (kind,) = kinds
     if given["node"] and kind != "server":
-        raise WrongCommand("-node requires -server")
+        raise InvalidUsage("-node requires -server")
     _check_days(given)
     datacenter, domain = given["dc"], given["domain"]
     name = f"{kind}.{datacenter}.{domain}"
@@ -62,32 +62,32 @@ def _make_certificate(given: Given) -> None:
     try:
         files = authority[0].read_bytes(), authority[1].read_bytes()
     except OSError as error:
-        raise Refused(f"Error reading CA: {error.filename}: {error.strerror}") from None
+        raise CommandFailed(f"Error reading CA: {error.filename}: {error.strerror}") from None
     if kind == "server":
-        say(WARNING)
-    say(f"==> Using {authority[0]} and {authority[1]}")
+        print_line(WARNING)
+    print_line(f"==> Using {authority[0]} and {authority[1]}")
     try:
         made = make_certificate(files, name, given["days"], names, addresses, both_ways=kind != "cli")
     except NoAuthority as error:
-        raise Refused(f"{authority[0]}, {authority[1]}: {error}") from None
+        raise CommandFailed(f"{authority[0]}, {authority[1]}: {error}") from None
     except ValueError as error:
-        raise Refused(f"-additional-dnsname, -additional-ipaddress: {error}") from None
-    stem = _free(f"{datacenter}-{kind}-{domain}")
+        raise CommandFailed(f"-additional-dnsname, -additional-ipaddress: {error}") from None
+    stem = _unused_file_stem(f"{datacenter}-{kind}-{domain}")
     _save(Path(f"{stem}.pem"), made[0], 0o644)
     _save(Path(f"{stem}-key.pem"), made[1], 0o600)
 
 
-def _check_days(given: Given) -> None:
+def _check_days(given: Arguments) -> None:
     if given["days"] < 1:
-        raise WrongCommand(f"-days: {given['days']} is less than 1")
+        raise InvalidUsage(f"-days: {given['days']} is less than 1")
 
 
-def _free(prefix: str) -> str:
+def _unused_file_stem(prefix: str) -> str:
     for number in range(FILES_MAX):
         stem = f"{prefix}-{number}"
         if not Path(f"{stem}.pem").exists() and not Path(f"{stem}-key.pem").exists():
             return stem
-    raise Refused(f"Could not find a filename that doesn't already exist, like {prefix}-0.pem")
+    raise CommandFailed(f"Could not find a filename that doesn't already exist, like {prefix}-0.pem")
 
 
 def _save(path: Path, data: bytes, mode: int) -> None:
@@ -97,8 +97,8 @@ def _save(path: Path, data: bytes, mode: int) -> None:
         with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
             file.write(data)
     except OSError as error:
-        raise Refused(f"{path}: {error.strerror}") from None
-    say(f"==> Saved {path}")
+        raise CommandFailed(f"{path}: {error.strerror}") from None
+    print_line(f"==> Saved {path}")
 
 
 DAYS = "Days until the certificate expires."

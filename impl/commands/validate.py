@@ -5,25 +5,33 @@ Source: Consul, command/validate.
 
 from __future__ import annotations
 
-from splitbrain.impl.commands._base import Command, Flag, Given, Refused, WrongCommand, complain, say
+from splitbrain.impl.commands._base import (
+    Arguments,
+    Command,
+    CommandFailed,
+    Flag,
+    InvalidUsage,
+    print_error,
+    print_line,
+)
 
 
-def _validate(given: Given) -> None:
+def _validate(given: Arguments) -> None:
     from splitbrain.impl.config import BrokenConfig
     from splitbrain.impl.settings.flags import UsageError
     from splitbrain.impl.settings.load import load
 
     if not given.words:
-        raise WrongCommand("Must specify at least one config file or directory")
+        raise InvalidUsage("Must specify at least one config file or directory")
     form = [f"-config-format={given['config-format']}"] if given["config-format"] else []
     try:
         warnings = load([*form, *(f"-config-file={path}" for path in given.words)])[1]
     except (BrokenConfig, UsageError) as error:
-        raise Refused(f"Config validation failed: {error}") from error
+        raise CommandFailed(f"Config validation failed: {error}") from error
     if not given["quiet"]:
         for warning in warnings:
-            complain(warning)
-        say("Configuration is valid!")
+            print_error(warning)
+        print_line("Configuration is valid!")
 
 
 COMMANDS = (

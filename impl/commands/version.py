@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import json
 
-from splitbrain.impl.commands._base import FORMAT, Command, Given, say
+from splitbrain.impl.commands._base import FORMAT, Arguments, Command, print_line
 from splitbrain.impl.version import VERSION
 
 
-def _version(given: Given) -> None:
-    given.only(0)
-    if given.json():  # HashiCorp's test fixture requests this format
+def _print_version(given: Arguments) -> None:
+    given.require_positional(0)
+    if given.is_json_format():  # HashiCorp's test fixture requests this format
         protocols = {"Default": 2, "Min": 2, "Max": 3}
-        say(json.dumps({"Version": VERSION, "Revision": "", "Prerelease": "", "RPC": protocols}, indent=3))
+        print_line(
+            json.dumps({"Version": VERSION, "Revision": "", "Prerelease": "", "RPC": protocols}, indent=3)
+        )
     else:
-        say(f"proconsul v{VERSION}")
+        print_line(f"proconsul v{VERSION}")
 
 
-COMMANDS = (Command("version", "Print the version", _version, flags=(FORMAT,)),)
+COMMANDS = (Command("version", "Print the version", _print_version, flags=(FORMAT,)),)

@@ -12,60 +12,69 @@ import time
 from collections.abc import Sequence
 from typing import Any
 
-from splitbrain.impl.commands._base import DONE, NOT_DONE, Command, Flag, Given, WrongCommand, complain, say
-from splitbrain.impl.commands._client import HTTP_FLAGS, TRUE, Answered, Client, Silent
-from splitbrain.impl.watches.plan import WAIT_SECONDS, Cursor, Plan
+from splitbrain.impl.commands._base import (
+    DONE,
+    NOT_DONE,
+    Arguments,
+    Command,
+    Flag,
+    InvalidUsage,
+    print_error,
+    print_line,
+)
+from splitbrain.impl.commands._client import HTTP_FLAGS, TRUE, Client, ErrorResponse, NoResponse
+from splitbrain.impl.watches.plan import WAIT_SECONDS, WatchCursor, WatchPlan
 
 
-def _watch(given: Given) -> int:
+def _watch(given: Arguments) -> int:
     named = {name: given[name] for name in ("type", "key", "prefix", "service", "state", "name")}
     try:
-        plan = Plan(**named, tag=tuple(given["tag"]), passingonly=given["passingonly"].lower() in TRUE)
+        plan = WatchPlan(**named, tag=tuple(given["tag"]), passingonly=given["passingonly"].lower() in TRUE)
     except ValueError as error:
-        raise WrongCommand(str(error)) from None
-    client, cursor = Client(given), Cursor(plan)
-    client.ask("GET", "/v1/status/leader")  # fail at once if no agent is running
+        raise InvalidUsage(str(error)) from None
+    client, cursor = Client(given), WatchCursor(plan)
+    client.request_json("GET", "/v1/status/leader")  # fail at once if no agent is running
     try:
         while True:
             try:
-                index, body = _ask(client, *cursor.request())
-            except (Answered, Silent) as error:
-                complain(f"Watch errored: {error}")
+                index, body = _poll(client, *cursor.request())
+            except (ErrorResponse, NoResponse) as error:
+                print_error(f"Watch errored: {error}")
                 time.sleep(cursor.backoff_seconds())
                 continue
             if not cursor.advance(index, body):
                 continue
             if not given.words:
-                say(json.dumps(cursor.result, indent=4, ensure_ascii=False))
+                print_line(json.dumps(cursor.result, indent=4, ensure_ascii=False))
                 return DONE
-            if not _handled(given.words, given["shell"], cursor.result, index):
+            if not _run_handler(given.words, given["shell"], cursor.result, index):
                 return NOT_DONE
     except KeyboardInterrupt:
         return DONE
 
 
-def _ask(client: Client, path: str, query: dict[str, Any]) -> tuple[int, bytes]:
+def _poll(client: Client, path: str, query: dict[str, Any]) -> tuple[int, bytes]:
     """Send one blocking query, and return its index and body. A missing key has an index and an empty
     body."""
     try:
-        answer = client.send("GET", path, patience=WAIT_SECONDS * 1.2, **query)
-    except Answered as error:
+        answer = client.send("GET", path, timeout=WAIT_SECONDS * 1.2, **query)
+    except ErrorResponse as error:
         if error.status == 404 and error.index:
             return error.index, b""
         raise
     return answer.index, answer.body
 
 
-def _handled(words: Sequence[str], shell: bool, found: Any, index: int) -> bool:
+def _run_handler(words: Sequence[str], shell: bool, found: Any, index: int) -> bool:
     command = [os.environ.get("SHELL") or "/bin/sh", "-c", " ".join(words)] if shell else list(words)
     environment = {**os.environ, "CONSUL_INDEX": str(index)}
     try:
         done = subprocess.run(command, input=json.dumps(found).encode() + b"\n", env=environment, check=False)
     except OSError as error:
-        complain(f"Error starting handler: {command[0]}: {error.strerror}")
+        print_error(f"Error starting handler: {command[0]}: {error.strerror}")
         return False
     if done.returncode:
-        complain(f"Error executing handler: exit status {done.returncode}")
+        print_error(f"Error executing handler: exit status {done.returncode}")
     return done.returncode == 0
 
 

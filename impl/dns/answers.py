@@ -100,7 +100,7 @@ class Record(NamedTuple):
     data: Rdata
 
 
-class Found(NamedTuple):
+class AnswerRecords(NamedTuple):
     """An answer record, and an optional record for the additional section with its target's address."""
 
     answer: Record
@@ -112,60 +112,60 @@ class NoSuchName(Exception):
 
 
 async def respond(
-    agent: Agent, chance: random.Random, wire: bytes, *, client: str, stream: bool
+    agent: Agent, source: random.Random, wire: bytes, *, client: str, stream: bool
 ) -> bytes | None:
     """Return the response to a DNS message from `client`, or None to ignore it. `stream` is true for TCP."""
     try:
         query = dns.message.from_wire(wire, ignore_trailing=True)
     except dns.exception.DNSException:
-        return _refusal_of_garbage(wire)
+        return _format_error_response(wire)
     if query.flags & dns.flags.QR:
         return None  # responding to a response could make two servers loop
     if query.opcode() == dns.opcode.QUERY and len(query.question) != 1:
-        return _refusal_of_garbage(wire)
+        return _format_error_response(wire)
     response = dns.message.make_response(query, our_payload=DATAGRAM_BYTES_MAX)
-    found: Sequence[Found] = ()
+    found: Sequence[AnswerRecords] = ()
     if query.opcode() != dns.opcode.QUERY:
         response.set_rcode(dns.rcode.NOTIMP)
     else:
         question = query.question[0]
-        zone = _Zone(agent, chance, client, question.name, question.rdtype)
+        lookup = _Lookup(agent, source, client, question.name, question.rdtype)
         response.set_rcode(dns.rcode.NOERROR)
         try:
-            found = await zone.answer()
+            found = await lookup.answer()
         except NoSuchName:
             response.set_rcode(dns.rcode.NXDOMAIN)
         except RequestFailed as error:
             log.warning("%s is not answered: %s", question.name, error)
             response.set_rcode(dns.rcode.SERVFAIL)
-        if zone.is_ours:
+        if lookup.is_authoritative:
             response.flags |= dns.flags.AA
             if not found and response.rcode() != dns.rcode.SERVFAIL:
-                response.authority = _sets([zone.authority()])
+                response.authority = _group_rrsets([lookup.soa_record()])
         else:
             response.set_rcode(dns.rcode.REFUSED)
     if stream:
-        return _fitting(response, found, STREAM_BYTES_MAX)
+        return _encode_to_fit(response, found, STREAM_BYTES_MAX)
     if query.edns >= 0:
         room = min(max(query.payload, PLAIN_DATAGRAM_BYTES), DATAGRAM_BYTES_MAX)
-        return _fitting(response, found, room)
-    return _fitting(response, found[:PLAIN_ANSWERS_MAX], PLAIN_DATAGRAM_BYTES)
+        return _encode_to_fit(response, found, room)
+    return _encode_to_fit(response, found[:PLAIN_ANSWERS_MAX], PLAIN_DATAGRAM_BYTES)
 
 
-def _refusal_of_garbage(wire: bytes) -> bytes | None:
+def _format_error_response(wire: bytes) -> bytes | None:
     """Return a FORMERR response to a malformed message, or None if it has no header or is a response."""
     if len(wire) < 12 or wire[2] & 0x80:
         return None
     return wire[:2] + bytes([0x80 | (wire[2] & 0x78), dns.rcode.FORMERR]) + bytes(8)
 
 
-def _fitting(response: dns.message.Message, found: Sequence[Found], room: int) -> bytes:
+def _encode_to_fit(response: dns.message.Message, found: Sequence[AnswerRecords], room: int) -> bytes:
     """Encode the response with as many answers as fit into `room` bytes. Any subset is a valid response."""
     count = min(len(found), room // RECORD_BYTES_MIN)
     while True:
         some = found[:count]
-        response.answer = _sets(one.answer for one in some)
-        response.additional = _sets(one.additional for one in some if one.additional is not None)
+        response.answer = _group_rrsets(one.answer for one in some)
+        response.additional = _group_rrsets(one.additional for one in some if one.additional is not None)
         try:
             # keep the order: the nearest come first
             wire = response.to_wire(max_size=STREAM_BYTES_MAX, want_shuffle=False)
@@ -179,7 +179,7 @@ def _fitting(response: dns.message.Message, found: Sequence[Found], room: int) -
         count = min(count - 1, count * room // len(wire))
 
 
-def _sets(records: Iterable[Record]) -> list[dns.rrset.RRset]:
+def _group_rrsets(records: Iterable[Record]) -> list[dns.rrset.RRset]:
     """Group records into RRsets by name and type."""
     sets: dict[tuple[Name, RdataType], dns.rrset.RRset] = {}
     for name, ttl, data in records:
@@ -190,20 +190,20 @@ def _sets(records: Iterable[Record]) -> list[dns.rrset.RRset]:
     return list(sets.values())
 
 
-class _Zone:
+class _Lookup:
     """The lookup of one DNS question in the catalog."""
 
-    def __init__(self, agent: Agent, chance: random.Random, client: str, name: Name, kind: RdataType) -> None:
+    def __init__(self, agent: Agent, source: random.Random, client: str, name: Name, kind: RdataType) -> None:
         self._agent = agent
-        self._chance = chance
+        self._random = source
         self._client = client
         self._config = agent.config.dns
         self._name = name
         self._kind = kind
-        self._domain = self._below_which(name)
+        self._domain = self._choose_domain(name)
         self._datacenter = agent.config.datacenter
 
-    def _below_which(self, name: Name) -> Name:
+    def _choose_domain(self, name: Name) -> Name:
         """Return the alternate domain if `name` is only under that, and otherwise the main domain."""
         domain = dns.name.from_text(self._config.domain)
         if self._config.alt_domain and not name.is_subdomain(domain):
@@ -213,30 +213,30 @@ class _Zone:
         return domain
 
     @property
-    def _is_backwards(self) -> bool:
+    def _is_reverse_lookup(self) -> bool:
         return self._name.is_subdomain(dns.reversename.ipv4_reverse_domain) or self._name.is_subdomain(
             dns.reversename.ipv6_reverse_domain
         )
 
     @property
-    def is_ours(self) -> bool:
-        return self._is_backwards or self._name.is_subdomain(self._domain)
+    def is_authoritative(self) -> bool:
+        return self._is_reverse_lookup or self._name.is_subdomain(self._domain)
 
-    def authority(self) -> Record:
+    def soa_record(self) -> Record:
         """Return the domain's SOA record. Its minimum TTL is 0, so negative responses are not cached."""
         server, people = (dns.name.Name([one, *self._domain.labels]) for one in (b"ns", b"hostmaster"))
         return Record(self._domain, 0, SOA(IN, RdataType.SOA, server, people, 1, 3600, 600, 86400, 0))
 
-    async def answer(self) -> Sequence[Found]:
+    async def answer(self) -> Sequence[AnswerRecords]:
         """Return the answer records for the question. Raises NoSuchName or RequestFailed."""
-        if self._is_backwards:
-            return await self._named_by_address()
-        if not self.is_ours:
+        if self._is_reverse_lookup:
+            return await self._look_up_reverse()
+        if not self.is_authoritative:
             return ()
         if self._kind == RdataType.SOA:
-            return [Found(self.authority())]
+            return [AnswerRecords(self.soa_record())]
         if self._kind == RdataType.NS:
-            return await self._name_servers()
+            return await self._look_up_name_servers()
         labels = [
             label.decode(errors="replace").lower() for label in self._name.relativize(self._domain).labels
         ]
@@ -245,24 +245,24 @@ class _Zone:
         for place in reversed(range(len(labels))):
             label, before = labels[place], labels[:place]
             if label in ("service", "query", "node", "addr"):
-                self._be_in(labels[place + 1 :])
+                self._select_datacenter(labels[place + 1 :])
                 if not before:
                     raise NoSuchName
                 if label == "service":
-                    return await self._instances(*_service_and_tag(before))
+                    return await self._look_up_service(*_parse_service_and_tag(before))
                 if label == "query":
-                    return await self._prepared(_query_name(before))
+                    return await self._look_up_prepared_query(_parse_query_name(before))
                 if label == "node":
-                    return await self._node(".".join(before))
-                return self._address(before)
+                    return await self._look_up_node(".".join(before))
+                return self._look_up_hex_address(before)
             if label.startswith("_") and self._kind == RdataType.SRV:  # `service` may be left out
-                self._be_in(labels[place + 1 :])
-                return await self._instances(*_service_and_tag([*before, label]))
+                self._select_datacenter(labels[place + 1 :])
+                return await self._look_up_service(*_parse_service_and_tag([*before, label]))
         if labels:
             raise NoSuchName
         return ()
 
-    def _be_in(self, datacenter: Sequence[str]) -> None:
+    def _select_datacenter(self, datacenter: Sequence[str]) -> None:
         """Select the datacenter from the labels after the kind: DATACENTER or DATACENTER.dc. Raises
         NoSuchName."""
         if len(datacenter) > 2 or (len(datacenter) == 2 and datacenter[1] != "dc"):
@@ -270,7 +270,7 @@ class _Zone:
         if datacenter:
             self._datacenter = datacenter[0]
 
-    async def _ask(self, query: Query[Result] | Inquiry[Result]) -> Result:
+    async def _query_stale(self, query: Query[Result] | Inquiry[Result]) -> Result:
         """Run a stale query, so that names resolve without a leader. Raises NoSuchName for an unknown
         datacenter."""
         elsewhere = "" if self._datacenter == self._agent.config.datacenter else self._datacenter
@@ -282,130 +282,137 @@ class _Zone:
                 raise NoSuchName from error
             raise
 
-    def _below(self, name: str, kind: str) -> Name | None:
+    def _qualified_name(self, name: str, kind: str) -> Name | None:
         """Return the name NAME.KIND.DATACENTER.DOMAIN, or None if it is not a valid DNS name."""
         return _to_name(f"{name.lower()}.{kind}.{self._datacenter}", self._domain)
 
     # --- Services
 
-    async def _instances(self, service: str, tag: str) -> Sequence[Found]:
+    async def _look_up_service(self, service: str, tag: str) -> Sequence[AnswerRecords]:
         instances = [
             one
-            for one in await self._ask(catalog.Instances(service))
-            if (not tag or tag in {own.lower() for own in one.service.tags}) and self._is_well(one)
+            for one in await self._query_stale(catalog.Instances(service))
+            if (not tag or tag in {own.lower() for own in one.service.tags}) and self._is_healthy(one)
         ]
         if not instances:
             raise NoSuchName
-        self._chance.shuffle(instances)
-        return self._places(instances[:INSTANCES_MAX], self._config.service_ttl(service))
+        self._random.shuffle(instances)
+        return self._instance_records(instances[:INSTANCES_MAX], self._config.service_ttl(service))
 
-    async def _prepared(self, name: str) -> Sequence[Found]:
+    async def _look_up_prepared_query(self, name: str) -> Sequence[AnswerRecords]:
         """Execute a prepared query, and return the records of its instances in the query's order."""
         here = self._datacenter == self._agent.config.datacenter
         asked = Asked(
             name,
             self._agent.config.node_name if here else "",
             self._client,
-            f"{self._chance.getrandbits(64)}",
+            f"{self._random.getrandbits(64)}",
             limit=INSTANCES_MAX,
         )
         found = (
-            await self._ask(Execute(asked, Options(consistency="stale", token=self._agent.tokens.default)))
+            await self._query_stale(
+                Execute(asked, Options(consistency="stale", token=self._agent.tokens.default))
+            )
         ).result
         if found is None or not found.instances:
             raise NoSuchName
         self._datacenter = found.datacenter
         given, service = found.query.dns.ttl, found.query.service.service
         ttl = parse_duration(given) // SECOND_NS if given else self._config.service_ttl(service)
-        return self._places(found.instances, min(ttl, TTL_MAX))
+        return self._instance_records(found.instances, min(ttl, TTL_MAX))
 
-    def _places(self, instances: Sequence[Instance], ttl: int) -> Sequence[Found]:
+    def _instance_records(self, instances: Sequence[Instance], ttl: int) -> Sequence[AnswerRecords]:
         """Return SRV or address records for the instances, according to the question's type."""
         if self._kind == RdataType.SRV:
-            return _once_each(self._place(one, ttl) for one in instances)
+            return _deduplicate(self._srv_record(one, ttl) for one in instances)
         addresses = (_address_of(one) for one in instances)
-        found = _once_each(self._host(address, ttl) for address in addresses)
+        found = _deduplicate(self._address_record(address, ttl) for address in addresses)
         # A name can have only one CNAME, and no other records beside it.
         return [one for one in found if one.answer.data.rdtype != RdataType.CNAME] or found[:1]
 
-    def _is_well(self, instance: Instance) -> bool:
+    def _is_healthy(self, instance: Instance) -> bool:
         states = {check.status for check in instance.checks}
         return states <= {catalog.PASSING} if self._config.only_passing else catalog.CRITICAL not in states
 
-    def _place(self, instance: Instance, ttl: int) -> Found | None:
+    def _srv_record(self, instance: Instance, ttl: int) -> AnswerRecords | None:
         """Return an instance's SRV record with its target's address, or None if it has no valid target."""
         service, address = instance.service, _address_of(instance)
-        ip = _ip(address)
+        ip = _parse_ip(address)
         if ip is None:
             target = _to_name(address)
         elif service.address:
-            target = self._below(ip.packed.hex(), "addr")
+            target = self._qualified_name(ip.packed.hex(), "addr")
         else:
-            target = self._below(instance.node.name, "node") or self._below(ip.packed.hex(), "addr")
+            target = self._qualified_name(instance.node.name, "node") or self._qualified_name(
+                ip.packed.hex(), "addr"
+            )
         if target is None:
             return None
         warned = any(check.status == catalog.WARNING for check in instance.checks)
         weight = service.weight_warning if warned else service.weight_passing
         data = SRV(IN, RdataType.SRV, 1, min(max(weight, 0), PORT_MAX), service.port & PORT_MAX, target)
         known = None if ip is None else Record(target, ttl, _address_data(ip))
-        return Found(Record(self._name, ttl, data), known)
+        return AnswerRecords(Record(self._name, ttl, data), known)
 
-    async def _name_servers(self) -> Sequence[Found]:
-        instances = list(await self._ask(catalog.Instances(catalog.SERVERS)))
-        self._chance.shuffle(instances)
+    async def _look_up_name_servers(self) -> Sequence[AnswerRecords]:
+        instances = list(await self._query_stale(catalog.Instances(catalog.SERVERS)))
+        self._random.shuffle(instances)
         found = []
         for one in instances[:NAME_SERVERS_MAX]:
-            ip, name = _ip(one.node.address), self._below(one.node.name, "node")
+            ip, name = _parse_ip(one.node.address), self._qualified_name(one.node.name, "node")
             if ip is not None and name is not None:
                 record = Record(self._domain, self._config.node_ttl, NS(IN, RdataType.NS, name))
-                found.append(Found(record, Record(name, self._config.node_ttl, _address_data(ip))))
+                found.append(AnswerRecords(record, Record(name, self._config.node_ttl, _address_data(ip))))
         return found
 
     # --- Nodes and addresses
 
-    async def _node(self, name: str) -> Sequence[Found]:
-        on_node = await self._ask(catalog.OnNode(name))
+    async def _look_up_node(self, name: str) -> Sequence[AnswerRecords]:
+        on_node = await self._query_stale(catalog.OnNode(name))
         if on_node is None:
             raise NoSuchName
-        found: list[Found] = []
+        found: list[AnswerRecords] = []
         if self._kind != RdataType.TXT:
-            found += _once_each([self._host(on_node.node.address, self._config.node_ttl)])
+            found += _deduplicate([self._address_record(on_node.node.address, self._config.node_ttl)])
         if self._kind in (RdataType.TXT, RdataType.ANY):
-            found += [Found(Record(self._name, self._config.node_ttl, text)) for text in _texts(on_node.node)]
+            found += [
+                AnswerRecords(Record(self._name, self._config.node_ttl, text))
+                for text in _txt_records(on_node.node)
+            ]
         return found
 
-    def _host(self, address: str, ttl: int) -> Found | None:
+    def _address_record(self, address: str, ttl: int) -> AnswerRecords | None:
         """Return an A, AAAA or CNAME record for `address`, or None if the question is for another type."""
-        ip = _ip(address)
+        ip = _parse_ip(address)
         if ip is None:
             name = _to_name(address)
             if name is None or self._kind not in (*ADDRESSES.values(), RdataType.CNAME, RdataType.ANY):
                 return None
-            return Found(Record(self._name, ttl, CNAME(IN, RdataType.CNAME, name)))
+            return AnswerRecords(Record(self._name, ttl, CNAME(IN, RdataType.CNAME, name)))
         if self._kind not in (ADDRESSES[ip.version], RdataType.ANY):
             return None
-        return Found(Record(self._name, ttl, _address_data(ip)))
+        return AnswerRecords(Record(self._name, ttl, _address_data(ip)))
 
-    def _address(self, digits: Sequence[str]) -> Sequence[Found]:
+    def _look_up_hex_address(self, digits: Sequence[str]) -> Sequence[AnswerRecords]:
         try:
             ip = ipaddress.ip_address(bytes.fromhex("".join(digits)))
         except ValueError:
             raise NoSuchName from None
-        return _once_each([self._host(str(ip), self._config.node_ttl)])
+        return _deduplicate([self._address_record(str(ip), self._config.node_ttl)])
 
-    async def _named_by_address(self) -> Sequence[Found]:
+    async def _look_up_reverse(self) -> Sequence[AnswerRecords]:
         try:
             ip = dns.reversename.to_address(self._name)
         except (dns.exception.DNSException, ValueError):
             raise NoSuchName from None
-        there = await self._ask(catalog.AtAddress(ip))
-        name = None if there is None else self._below(there.name, there.kind)
+        there = await self._query_stale(catalog.AtAddress(ip))
+        name = None if there is None else self._qualified_name(there.name, there.kind)
         if name is None:
             raise NoSuchName
-        return [Found(Record(self._name, 0, PTR(IN, RdataType.PTR, name)))]
+        return [AnswerRecords(Record(self._name, 0, PTR(IN, RdataType.PTR, name)))]
 
 
-def _service_and_tag(labels: Sequence[str]) -> tuple[str, str]:
+def _parse_service_and_tag(labels: Sequence[str]) -> tuple[str, str]:
     """Parse `tag.web`, where the tag may have dots, or `_web._tag` (RFC 2782), where `_tcp` means no tag."""
     if len(labels) == 2 and labels[0].startswith("_") and labels[1].startswith("_"):
         tag = labels[1][1:]
@@ -413,14 +420,14 @@ def _service_and_tag(labels: Sequence[str]) -> tuple[str, str]:
     return labels[-1], ".".join(labels[:-1])
 
 
-def _query_name(labels: Sequence[str]) -> str:
+def _parse_query_name(labels: Sequence[str]) -> str:
     """Parse a prepared query's name, which may have dots or the form `_geo._tcp` (RFC 2782)."""
     if len(labels) > 1 and labels[0].startswith("_") and labels[-1].startswith("_"):
         return ".".join(labels[:-1])[1:]
     return ".".join(labels)
 
 
-def _once_each(found: Iterable[Found | None]) -> list[Found]:
+def _deduplicate(found: Iterable[AnswerRecords | None]) -> list[AnswerRecords]:
     """Return the answers without duplicates and without None."""
     return list({one.answer.data: one for one in found if one is not None}.values())
 
@@ -429,7 +436,7 @@ def _address_of(instance: Instance) -> str:
     return instance.service.address or instance.node.address
 
 
-def _ip(address: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
+def _parse_ip(address: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address | None:
     """Parse an IP address, dropping any zone ("%eth0"). Returns None for a host name."""
     try:
         return ipaddress.ip_address(address.partition("%")[0])
@@ -452,7 +459,7 @@ def _address_data(ip: ipaddress.IPv4Address | ipaddress.IPv6Address) -> Rdata:
     return AAAA(IN, RdataType.AAAA, str(ip))
 
 
-def _texts(node: Node) -> Iterable[TXT]:
+def _txt_records(node: Node) -> Iterable[TXT]:
     """Yield a TXT record for each node metadata pair (RFC 1464). A key with `rfc1035-` gives only its
     value."""
     for key, value in node.meta.items():

@@ -29,8 +29,8 @@ class DnsServer:
 
     def __init__(self, agent: Agent, ports: Ports) -> None:
         self._agent = agent
-        self._chance = ports.random
-        self._guests = Guests(agent.config.http_max_conns_per_client)
+        self._random = ports.random
+        self._connection_limit = Guests(agent.config.http_max_conns_per_client)
         self._tasks: set[asyncio.Task[None]] = set()
         self._in_progress = 0
         """The number of UDP queries being answered."""
@@ -39,8 +39,8 @@ class DnsServer:
     async def listen(self, ports: Ports, address: Address) -> None:
         """Listen on one more address, for both UDP and TCP. Raises OSError if the port is taken."""
         try:
-            self._open.append(await ports.network.datagrams(lambda: _Datagrams(self), address))
-            self._open.append(await ports.network.listen(self._stream, address))
+            self._open.append(await ports.network.datagrams(lambda: _DatagramProtocol(self), address))
+            self._open.append(await ports.network.listen(self._make_tcp_protocol, address))
         except OSError:
             self.close()
             raise
@@ -51,12 +51,12 @@ class DnsServer:
         for task in self._tasks:
             task.cancel()
 
-    def received(self, message: bytes, client: Address, transport: asyncio.DatagramTransport) -> None:
+    def on_datagram(self, message: bytes, client: Address, transport: asyncio.DatagramTransport) -> None:
         if self._in_progress < IN_PROGRESS_MAX:
             self._in_progress += 1
-            self._begin(self._answer_datagram(message, client, transport))
+            self._spawn(self._answer_datagram(message, client, transport))
 
-    def _begin(self, work: Any) -> None:
+    def _spawn(self, work: Any) -> None:
         task = asyncio.get_running_loop().create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -75,20 +75,20 @@ class DnsServer:
         from splitbrain.impl.dns.answers import respond
 
         try:
-            return await respond(self._agent, self._chance, message, client=client, stream=stream)
+            return await respond(self._agent, self._random, message, client=client, stream=stream)
         except Exception:
             log.exception("a bug: no answer to %s", message.hex())
             return None
 
-    def _stream(self) -> asyncio.Protocol:
+    def _make_tcp_protocol(self) -> asyncio.Protocol:
         return asyncio.StreamReaderProtocol(
-            asyncio.StreamReader(), lambda reader, writer: self._begin(self._talk(reader, writer))
+            asyncio.StreamReader(), lambda reader, writer: self._spawn(self._serve_connection(reader, writer))
         )
 
-    async def _talk(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Answer the length-prefixed queries on one TCP connection, one at a time."""
         client = cast(Address, writer.get_extra_info("peername"))[0]
-        if not self._guests.admit(client):
+        if not self._connection_limit.admit(client):
             writer.close()
             return
         try:
@@ -105,11 +105,11 @@ class DnsServer:
         except (TimeoutError, OSError, asyncio.IncompleteReadError):
             pass  # the client disconnected or timed out
         finally:
-            self._guests.leave(client)
+            self._connection_limit.leave(client)
             writer.close()
 
 
-class _Datagrams(asyncio.DatagramProtocol):
+class _DatagramProtocol(asyncio.DatagramProtocol):
     def __init__(self, server: DnsServer) -> None:
         self._server = server
         self._transport: asyncio.DatagramTransport
@@ -118,7 +118,7 @@ class _Datagrams(asyncio.DatagramProtocol):
         self._transport = cast(asyncio.DatagramTransport, transport)
 
     def datagram_received(self, data: bytes, addr: tuple[Any, ...]) -> None:
-        self._server.received(data, cast(Address, addr), self._transport)
+        self._server.on_datagram(data, cast(Address, addr), self._transport)
 
 
 async def serve(agent: Agent, ports: Ports) -> DnsServer:

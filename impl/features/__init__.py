@@ -5,8 +5,8 @@ limits and consistency modes are handled before a request reaches it.
 
 Imports go one way: `near` <- `catalog` <- `sessions` <- `kv` <- `txn`. `health` and `coordinate` import
 `catalog`, `query` imports `sessions`, `snapshot` imports `kv`, and `acl` imports all of them. To react to a
-lower feature's change within the same log entry, a feature registers a hook there (`catalog.FALLEN`,
-`sessions.ENDED`).
+lower feature's change within the same log entry, a feature registers a hook there
+(`catalog.CHECK_FAILED_HOOKS`, `sessions.INVALIDATED_HOOKS`).
 
 No feature imports `impl.server`: `impl.requests` and `impl.http.backend` declare what it may use of an agent.
 """
@@ -61,7 +61,9 @@ FEATURES = (
 
 TABLES = tuple(table for feature in FEATURES for table in feature.tables)
 COMMANDS = tuple(command for feature in FEATURES for command in feature.commands)
-ROUTES = {path: acl.guarded(path, route) for feature in FEATURES for path, route in feature.routes.items()}
+ROUTES = {
+    path: acl.guard_route(path, route) for feature in FEATURES for path, route in feature.routes.items()
+}
 DUTIES = tuple(duty for feature in FEATURES for duty in feature.duties)
 
 QUERIES = tuple(query for feature in FEATURES for query in feature.queries)

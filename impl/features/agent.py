@@ -20,7 +20,7 @@ from splitbrain.impl.version import VERSION
 STATUS = {"alive": 1, "leaving": 2, "left": 3, "failed": 4}
 
 
-async def _self(exchange: Exchange) -> Response:
+async def _get_self(exchange: Exchange) -> Response:
     """Return the agent's configuration, member record and statistics."""
     config = exchange.agent.config
     return exchange.json(
@@ -44,29 +44,31 @@ async def _self(exchange: Exchange) -> Response:
                 "SerfPortLAN": config.serf_lan_port,
                 "ServerPort": config.server_port,
             },
-            "Member": _member(exchange.agent.local_member()),
+            "Member": _member_json(exchange.agent.local_member()),
             "Stats": exchange.agent.stats(),
             "Meta": {},
         }
     )
 
 
-async def _members(exchange: Exchange) -> Response:
+async def _list_members(exchange: Exchange) -> Response:
     """List the members of the LAN pool, or with `?wan` those of the WAN pool."""
     agent, authority = exchange.agent, await exchange.authority()
     members = agent.members()
     if "wan" in exchange.parameters:  # only servers are in the WAN pool
         members = agent.wan.members() if agent.wan else []
     seen = [member for member in members if authority.may(Access.READ, "node", member.name)]
-    return exchange.json([_member(member) for member in seen], *exchange.hidden(len(members) - len(seen)))
+    return exchange.json(
+        [_member_json(member) for member in seen], *exchange.filtered_header(len(members) - len(seen))
+    )
 
 
-async def _host(exchange: Exchange) -> Response:
+async def _get_host(exchange: Exchange) -> Response:
     """Return host information. Only the name is reported, because the agent does not inspect the machine."""
     return exchange.json({"Host": {"hostname": exchange.agent.config.node_name}, "CollectionTime": 0})
 
 
-async def _version(exchange: Exchange) -> Response:
+async def _get_version(exchange: Exchange) -> Response:
     return exchange.json({"SHA": "", "BuildDate": "", "HumanVersion": VERSION, "FIPS": ""})
 
 
@@ -82,7 +84,7 @@ async def _reload(exchange: Exchange) -> Response:
     Unlike Consul's, the response lists the keys that need a restart.
     """
     waiting = await exchange.agent.reload()
-    await exchange.agent.local.settled()
+    await exchange.agent.local.wait_for_sync()
     return exchange.json({"AfterRestart": waiting})
 
 
@@ -99,7 +101,7 @@ async def _force_leave(exchange: Exchange) -> Response:
     return Response(200)
 
 
-def _member(member: Member) -> Mapping[str, Any]:
+def _member_json(member: Member) -> Mapping[str, Any]:
     protocol_min, protocol_max, protocol, delegate_min, delegate_max, delegate = member.versions
     return {
         "Name": member.name,
@@ -118,10 +120,10 @@ def _member(member: Member) -> Mapping[str, Any]:
 
 FEATURE = Feature(
     routes={
-        "/v1/agent/self": Route(("GET",), _self),
-        "/v1/agent/members": Route(("GET",), _members),
-        "/v1/agent/host": Route(("GET",), _host),
-        "/v1/agent/version": Route(("GET",), _version),
+        "/v1/agent/self": Route(("GET",), _get_self),
+        "/v1/agent/members": Route(("GET",), _list_members),
+        "/v1/agent/host": Route(("GET",), _get_host),
+        "/v1/agent/version": Route(("GET",), _get_version),
         "/v1/agent/reload": Route(("PUT",), _reload),
         "/v1/agent/leave": Route(("PUT",), _leave),
         "/v1/agent/join/": Route(("PUT",), _join),

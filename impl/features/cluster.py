@@ -46,7 +46,7 @@ class Cluster(msgspec.Struct, frozen=True):
 CLUSTER = Schema("cluster", Cluster, lambda row: "")
 
 
-def cluster(store: Store) -> Cluster:
+def get_cluster(store: Store) -> Cluster:
     """Return the cluster's row. Its id is empty until the first leader assigns one."""
     return store[CLUSTER].get("") or Cluster()
 
@@ -62,7 +62,7 @@ class Name(Command[bool], frozen=True, tag="name-cluster"):
     anew: bool = False
 
     def apply(self, store: Store, index: int) -> bool:
-        row = cluster(store)
+        row = get_cluster(store)
         if self.anew or not row.id:
             autopilot = row.autopilot
             if not row.id and not row.modify_index:  # otherwise autopilot is already configured
@@ -78,7 +78,7 @@ class Configure(Command[bool], frozen=True, tag="autopilot"):
     modify_index: Unsigned | None = None
 
     def apply(self, store: Store, index: int) -> bool:
-        row = cluster(store)
+        row = get_cluster(store)
         if self.modify_index not in (None, row.modify_index):
             return False
         store[CLUSTER].put(index, msgspec.structs.replace(row, autopilot=self.autopilot, modify_index=index))
@@ -87,10 +87,10 @@ class Configure(Command[bool], frozen=True, tag="autopilot"):
 
 class Get(Query[Cluster], frozen=True, tag="Operator.AutopilotGetConfiguration"):
     def answer(self, store: Store) -> tuple[int, Cluster]:
-        return store[CLUSTER].index, cluster(store)
+        return store[CLUSTER].index, get_cluster(store)
 
 
-class _Json(msgspec.Struct, frozen=True, rename="pascal"):
+class _AutopilotJson(msgspec.Struct, frozen=True, rename="pascal"):
     """The autopilot configuration in Consul's JSON. Redundancy zones and upgrade tags are refused."""
 
     cleanup_dead_servers: bool = True
@@ -105,12 +105,12 @@ class _Json(msgspec.Struct, frozen=True, rename="pascal"):
     modify_index: int = 0
 
 
-async def _handle(exchange: Exchange) -> Response:
+async def _handle_configuration(exchange: Exchange) -> Response:
     if exchange.method == "GET":
-        row = (await exchange.ask(Get())).result
+        row = (await exchange.request(Get())).result
         autopilot = row.autopilot
         return exchange.json(
-            _Json(
+            _AutopilotJson(
                 autopilot.cleanup_dead_servers,
                 format_duration(autopilot.last_contact_threshold_ns),
                 autopilot.max_trailing_logs,
@@ -121,15 +121,15 @@ async def _handle(exchange: Exchange) -> Response:
             )
         )
     try:
-        said = body.decode(await exchange.body(65536), _Json)
-        if said.redundancy_zone_tag or said.upgrade_version_tag:
+        given = body.decode(await exchange.body(65536), _AutopilotJson)
+        if given.redundancy_zone_tag or given.upgrade_version_tag:
             raise ValueError("RedundancyZoneTag and UpgradeVersionTag are not supported")
         autopilot = Autopilot(
-            said.cleanup_dead_servers,
-            parse_duration(said.last_contact_threshold),
-            said.max_trailing_logs,
-            said.min_quorum,
-            parse_duration(said.server_stabilization_time),
+            given.cleanup_dead_servers,
+            parse_duration(given.last_contact_threshold),
+            given.max_trailing_logs,
+            given.min_quorum,
+            parse_duration(given.server_stabilization_time),
         )
         if min(autopilot.last_contact_threshold_ns, autopilot.server_stabilization_ns) < 0:
             raise ValueError("a duration is negative")
@@ -144,5 +144,5 @@ FEATURE = Feature(
     tables=(CLUSTER,),
     queries=(Get,),
     commands=(Name, Configure),
-    routes={"/v1/operator/autopilot/configuration": Route(("GET", "PUT"), _handle)},
+    routes={"/v1/operator/autopilot/configuration": Route(("GET", "PUT"), _handle_configuration)},
 )

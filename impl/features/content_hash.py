@@ -27,17 +27,17 @@ def content_hash(shown: Mapping[str, Any]) -> str:
         "Tags": list(shown["Tags"]),
         "Meta": dict(shown["Meta"]),
         "Port": shown["Port"],
-        "TaggedAddresses": {name: _Struct("ServiceAddress", one) for name, one in addresses.items()},
-        "Weights": _Struct("AgentWeights", shown["Weights"]),
+        "TaggedAddresses": {name: _GoStruct("ServiceAddress", one) for name, one in addresses.items()},
+        "Weights": _GoStruct("AgentWeights", shown["Weights"]),
         "EnableTagOverride": shown["EnableTagOverride"],
         # A nil pointer hashes as the number 0.
-        "Connect": _Struct("AgentServiceConnect", {"Native": True, "SidecarService": 0}) if native else 0,
+        "Connect": _GoStruct("AgentServiceConnect", {"Native": True, "SidecarService": 0}) if native else 0,
         "Proxy": json.dumps(shown["Proxy"], sort_keys=True) if shown.get("Proxy") else 0,
     }
-    return f"{_hash(_Struct('AgentService', fields)):x}"
+    return f"{_hash(_GoStruct('AgentService', fields)):x}"
 
 
-class _Struct:
+class _GoStruct:
     def __init__(self, name: str, fields: Mapping[str, Any]) -> None:
         self.name = name
         self.fields = fields
@@ -54,23 +54,23 @@ def _hash(value: Any) -> int:
         case list():
             hashed = 0
             for one in value:
-                hashed = _pair(hashed, _hash(one))
+                hashed = _hash_pair(hashed, _hash(one))
             return hashed
         case dict():
-            return _unordered(value.items())
-        case _Struct():
-            return _hash(value.name) ^ _unordered(value.fields.items())
+            return _hash_unordered(value.items())
+        case _GoStruct():
+            return _hash(value.name) ^ _hash_unordered(value.fields.items())
     raise TypeError(f"nothing in a service is like {value!r}")
 
 
-def _unordered(items: Iterable[tuple[str, Any]]) -> int:
+def _hash_unordered(items: Iterable[tuple[str, Any]]) -> int:
     hashed = 0
     for name, value in items:
-        hashed ^= _pair(_hash(name), _hash(value))
+        hashed ^= _hash_pair(_hash(name), _hash(value))
     return hashed
 
 
-def _pair(first: int, second: int) -> int:
+def _hash_pair(first: int, second: int) -> int:
     return _fnv(struct.pack("<QQ", first, second))
 
 

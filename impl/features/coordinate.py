@@ -27,7 +27,7 @@ from splitbrain.impl.features.near import PLACES, Distances
 from splitbrain.impl.gossip import Coordinate
 from splitbrain.impl.http import body
 from splitbrain.impl.http.backend import Agent
-from splitbrain.impl.http.exchange import Exchange, Route, worth
+from splitbrain.impl.http.exchange import Exchange, Route, query_headers
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.ports import Ports
@@ -37,8 +37,8 @@ from splitbrain.impl.state import Command, Query, Store
 
 SECOND_NS = 1_000_000_000
 
-TELL_NS_MIN = 15 * SECOND_NS
-TOLD_A_SECOND = 64
+UPDATE_INTERVAL_NS_MIN = 15 * SECOND_NS
+UPDATES_PER_SECOND = 64
 WRITE_NS = SECOND_NS
 WRITTEN_AT_ONCE = 128
 WAITING_MAX = 16 * WRITTEN_AT_ONCE
@@ -60,12 +60,12 @@ class Write(Command[bool], frozen=True, tag="coordinates"):
         return True
 
 
-def _forget(store: Store, index: int, node: str) -> None:
+def _remove_coordinate(store: Store, index: int, node: str) -> None:
     if store[PLACES].get(node.lower()) is not None:
         store[PLACES].remove(index, node.lower())
 
 
-catalog.REMOVED.append(_forget)
+catalog.NODE_REMOVED_HOOKS.append(_remove_coordinate)
 
 
 class Tell(Order[bool], frozen=True, tag="Coordinate.Update"):
@@ -103,18 +103,18 @@ class Datacenters(Inquiry[dict[str, list[Place]]], frozen=True, tag="Coordinate.
     async def answer(self, server: Standing) -> dict[str, list[Place]]:
         return {
             datacenter: [Place(node, where) for node, where in sorted(places.items()) if where is not None]
-            for datacenter, places in sorted(distances.servers(server.gossip).items())
+            for datacenter, places in sorted(distances.server_coordinates(server.gossip).items())
         }
 
 
 # --- Sending and replicating updates
 
 
-async def keep_telling(agent: Agent, ports: Ports) -> None:
+async def send_coordinate_updates(agent: Agent, ports: Ports) -> None:
     """Send this agent's coordinate to the leader periodically, until cancelled."""
     config = agent.config
     while not config.disable_coordinates:
-        pause_ns = max(TELL_NS_MIN, len(agent.members()) * SECOND_NS // TOLD_A_SECOND)
+        pause_ns = max(UPDATE_INTERVAL_NS_MIN, len(agent.members()) * SECOND_NS // UPDATES_PER_SECOND)
         await ports.clock.sleep(pause_ns + ports.random.randrange(pause_ns))
         try:
             options = Options(token=agent.tokens.agent)
@@ -123,13 +123,13 @@ async def keep_telling(agent: Agent, ports: Ports) -> None:
             log.debug("cannot send this node's coordinate to the leader: %s", error)
 
 
-async def write_places(leader: Leader) -> None:
+async def replicate_coordinates(leader: Leader) -> None:
     """Replicate the pending coordinate updates in batches. This is a leader duty."""
-    told = leader.places
-    told.clear()  # drop the updates of an earlier term
+    pending = leader.places
+    pending.clear()  # drop the updates of an earlier term
     while True:
         await leader.clock.sleep(WRITE_NS)
-        some = [told.pop(node) for node in list(islice(told, WRITTEN_AT_ONCE))]
+        some = [pending.pop(node) for node in list(islice(pending, WRITTEN_AT_ONCE))]
         if some:
             await leader.apply(Write(tuple(some)))
 
@@ -137,7 +137,7 @@ async def write_places(leader: Leader) -> None:
 # --- HTTP
 
 
-class GivenPlace(msgspec.Struct, frozen=True, rename="pascal"):
+class CoordinateBody(msgspec.Struct, frozen=True, rename="pascal"):
     node: str = ""
     segment: str = ""
     coord: Coordinate = Coordinate()
@@ -146,47 +146,53 @@ class GivenPlace(msgspec.Struct, frozen=True, rename="pascal"):
     token: str = ""
 
 
-def _json(place: Place) -> dict[str, Any]:
+def _coordinate_json(place: Place) -> dict[str, Any]:
     return {"Node": place.node, "Segment": "", "Coord": place.coordinate}
 
 
-async def _datacenters(exchange: Exchange) -> Response:
-    found = (await exchange.ask(Datacenters(), at_once=True)).result
+async def _list_datacenters(exchange: Exchange) -> Response:
+    found = (await exchange.request(Datacenters(), at_once=True)).result
     return exchange.json(
         [
-            {"Datacenter": name, "AreaID": "wan", "Coordinates": [_json(place) for place in places]}
+            {
+                "Datacenter": name,
+                "AreaID": "wan",
+                "Coordinates": [_coordinate_json(place) for place in places],
+            }
             for name, places in found.items()
         ]
     )
 
 
-async def _nodes(exchange: Exchange) -> Response:
-    reply = await exchange.ask(List())
-    return await exchange.json_list(reply.result if _wants_any(exchange) else [], _json, *worth(reply))
+async def _list_nodes(exchange: Exchange) -> Response:
+    reply = await exchange.request(List())
+    return await exchange.json_list(
+        reply.result if _is_default_segment(exchange) else [], _coordinate_json, *query_headers(reply)
+    )
 
 
-async def _node(exchange: Exchange) -> Response:
+async def _get_node(exchange: Exchange) -> Response:
     name = parse_key(exchange.path)
-    reply = await exchange.ask(Get(name))
-    if reply.result is None or not _wants_any(exchange):
-        return Response(404, worth(reply))
-    return exchange.json([_json(Place(name, reply.result.coordinate))], *worth(reply))
+    reply = await exchange.request(Get(name))
+    if reply.result is None or not _is_default_segment(exchange):
+        return Response(404, query_headers(reply))
+    return exchange.json([_coordinate_json(Place(name, reply.result.coordinate))], *query_headers(reply))
 
 
-def _wants_any(exchange: Exchange) -> bool:
+def _is_default_segment(exchange: Exchange) -> bool:
     """Return whether the request is for the default network segment, which is the only one."""
     return not exchange.parameters.get("segment")
 
 
 async def _update(exchange: Exchange) -> Response:
-    given = await body.read(exchange, GivenPlace)
+    given = await body.read(exchange, CoordinateBody)
     if given.segment:
         raise HttpError(400, f"Segment {given.segment!r}: there are no network segments")
-    await exchange.ask(Tell(Place(given.node, given.coord)), at_once=True)
+    await exchange.request(Tell(Place(given.node, given.coord)), at_once=True)
     return Response(200)
 
 
-def _route(method: str, handler: Callable[[Exchange], Awaitable[Response]]) -> Route:
+def _coordinate_route(method: str, handler: Callable[[Exchange], Awaitable[Response]]) -> Route:
     """Return a route that responds with 401 if coordinates are disabled."""
 
     async def handle(exchange: Exchange) -> Response:
@@ -202,10 +208,10 @@ FEATURE = Feature(
     queries=(Get, List, Distances, Datacenters, Tell),
     commands=(Write,),
     routes={
-        "/v1/coordinate/datacenters": _route("GET", _datacenters),
-        "/v1/coordinate/nodes": _route("GET", _nodes),
-        "/v1/coordinate/node/": _route("GET", _node),
-        "/v1/coordinate/update": _route("PUT", _update),
+        "/v1/coordinate/datacenters": _coordinate_route("GET", _list_datacenters),
+        "/v1/coordinate/nodes": _coordinate_route("GET", _list_nodes),
+        "/v1/coordinate/node/": _coordinate_route("GET", _get_node),
+        "/v1/coordinate/update": _coordinate_route("PUT", _update),
     },
-    duties=(write_places,),
+    duties=(replicate_coordinates,),
 )

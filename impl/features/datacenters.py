@@ -15,11 +15,11 @@ class Datacenters(Inquiry[list[str]], frozen=True, tag="Catalog.ListDatacenters"
         return [server.identity().datacenter, *server.datacenters()]
 
 
-async def _datacenters(exchange: Exchange) -> Response:
-    return exchange.json((await exchange.ask(Datacenters())).result)
+async def _list_datacenters(exchange: Exchange) -> Response:
+    return exchange.json((await exchange.request(Datacenters())).result)
 
 
 FEATURE = Feature(
     queries=(Datacenters,),
-    routes={"/v1/catalog/datacenters": Route(("GET",), _datacenters)},
+    routes={"/v1/catalog/datacenters": Route(("GET",), _list_datacenters)},
 )

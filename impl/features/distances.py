@@ -11,7 +11,7 @@ from splitbrain.impl.features.server_tags import server_info
 from splitbrain.impl.gossip import Coordinate, Gossip
 
 
-def servers(gossip: Gossip) -> dict[str, dict[str, Coordinate | None]]:
+def server_coordinates(gossip: Gossip) -> dict[str, dict[str, Coordinate | None]]:
     """Return the coordinate of each server that has not left, by datacenter and node; None if it is
     unknown."""
     found: dict[str, dict[str, Coordinate | None]] = {}
@@ -23,10 +23,10 @@ def servers(gossip: Gossip) -> dict[str, dict[str, Coordinate | None]]:
     return found
 
 
-def nearest(gossip: Gossip, datacenter: str) -> list[str]:
+def datacenters_by_distance(gossip: Gossip, datacenter: str) -> list[str]:
     """Return the other datacenters, sorted by the median round-trip time to their servers, then by name."""
     here, away = gossip.coordinate, {}
-    for name, places in servers(gossip).items():
+    for name, places in server_coordinates(gossip).items():
         if name != datacenter:
             found = sorted(inf if one is None else here.distance_to(one) for one in places.values())
             away[name] = found[len(found) // 2]

@@ -36,7 +36,7 @@ from splitbrain.impl.requests import Code, Inquiry, RequestFailed, Standing, wai
 PREFIX = "consul:event:"
 """The prefix of user events' names in the gossip pool, which Consul also uses for internal events."""
 
-KEPT = 256
+EVENTS_MAX = 256
 PAYLOAD_BYTES_MAX = 64 * 1024
 """The limit for the HTTP body. Gossip's own limit is much lower, and has its own error message."""
 
@@ -48,13 +48,13 @@ VERSION = 1
 _decode = msgspec.msgpack.Decoder(Event).decode
 
 
-class Heard:
+class EventBuffer:
     """The ring buffer of the user events that an agent has received, oldest first."""
 
     def __init__(self, node: str, local: LocalState) -> None:
         self._node = node
         self._local = local
-        self._events: deque[tuple[int, Event]] = deque(maxlen=KEPT)
+        self._events: deque[tuple[int, Event]] = deque(maxlen=EVENTS_MAX)
         """The events, each with its Lamport time."""
         self._changed = asyncio.Event()
         """An asyncio event that is set and replaced whenever a user event is stored."""
@@ -68,7 +68,7 @@ class Heard:
             UUID(event.id)  # `list_index` needs a UUID
             if told.name != PREFIX + event.name:  # ACLs authorized only the outer name
                 raise ValueError(f"it calls itself {event.name!r}")
-            if not self._is_meant(event):
+            if not self._matches_filters(event):
                 return
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
             log.warning("ignoring the malformed event %r: %s", told.name, error)
@@ -79,7 +79,7 @@ class Heard:
             self._changed.set()
             self._changed = asyncio.Event()
 
-    def _is_meant(self, event: Event) -> bool:
+    def _matches_filters(self, event: Event) -> bool:
         """Return whether an event's filters match this agent. Raises ValueError for an invalid pattern."""
         if event.node and not pattern(event.node)(self._node):
             return False
@@ -90,17 +90,17 @@ class Heard:
             not event.tag or any(pattern(event.tag)(tag) for one in named for tag in one.tags)
         )
 
-    def named(self, name: str) -> list[tuple[int, Event]]:
+    def with_name(self, name: str) -> list[tuple[int, Event]]:
         """Return the events with this name, or all events if `name` is empty."""
         return [one for one in self._events if name in ("", one[1].name)]
 
-    async def others(
+    async def wait_for_change(
         self, name: str, index: int, timeout_ns: int, visible: Callable[[str], bool] = lambda name: True
     ) -> None:
         """Wait until the index of the visible events differs from `index`, for at most `timeout_ns`."""
         try:
             async with asyncio.timeout(timeout_ns / 1e9):
-                while list_index([one for one in self.named(name) if visible(one[1].name)]) == index:
+                while list_index([one for one in self.with_name(name) if visible(one[1].name)]) == index:
                     await self._changed.wait()
         except TimeoutError:
             pass
@@ -151,7 +151,7 @@ async def _fire(exchange: Exchange) -> Response:
     payload = await exchange.body(PAYLOAD_BYTES_MAX)
     event = Event(exchange.agent.new_id(), name, payload, **patterns, version=VERSION)
     try:
-        await exchange.ask(Fire(name, msgspec.msgpack.encode(event)), at_once=True)
+        await exchange.request(Fire(name, msgspec.msgpack.encode(event)), at_once=True)
     # Like Consul, omit the details of a denial, and return 500 for an unknown token.
     except RequestFailed as error:
         if error.code is not Code.DENIED:
@@ -159,24 +159,28 @@ async def _fire(exchange: Exchange) -> Response:
         if "Permission denied" in str(error):
             raise HttpError(403, "Permission denied") from error
         raise RequestFailed(str(error)) from error
-    return exchange.json(_json(0, event))
+    return exchange.json(_event_json(0, event))
 
 
 async def _list(exchange: Exchange) -> Response:
     name = exchange.parameters.get("name", "")
     options = parse_options(exchange.query)
-    heard = exchange.agent.events
+    buffer = exchange.agent.events
     if options.min_index:
         visible = partial((await exchange.authority()).may, Access.READ, "event")
-        await exchange.while_there(heard.others(name, options.min_index, wait_ns(options), visible))
+        await exchange.await_while_connected(
+            buffer.wait_for_change(name, options.min_index, wait_ns(options), visible)
+        )
     authority = await exchange.authority()
-    named = heard.named(name)
+    named = buffer.with_name(name)
     events = [one for one in named if authority.may(Access.READ, "event", one[1].name)]
     index = (b"x-consul-index", b"%d" % list_index(events))
-    return exchange.json([_json(*one) for one in events], index, *exchange.hidden(len(named) - len(events)))
+    return exchange.json(
+        [_event_json(*one) for one in events], index, *exchange.filtered_header(len(named) - len(events))
+    )
 
 
-def _json(time: int, event: Event) -> dict[str, Any]:
+def _event_json(time: int, event: Event) -> dict[str, Any]:
     return {
         "ID": event.id,
         "Name": event.name,

@@ -15,7 +15,7 @@ from splitbrain.impl.state import Command, Query, Schema, Store
 
 Result = TypeVar("Result")
 
-AT_A_TIME = 64
+BATCH_SIZE = 64
 """How many items a duty processes before it yields to the event loop."""
 
 
@@ -44,7 +44,7 @@ class Leader(Protocol):
         """Return the members of the LAN pool."""
         ...
 
-    async def members_change(self, timeout_ns: int) -> None:
+    async def wait_for_member_change(self, timeout_ns: int) -> None:
         """Wait until the LAN pool's members change, for at most `timeout_ns`."""
         ...
 
@@ -57,8 +57,8 @@ class Leader(Protocol):
 async def apply_all(leader: Leader, commands: Sequence[Command[Result]]) -> list[Result]:
     """Apply commands in concurrent batches, and return their results in the same order."""
     results: list[Result] = []
-    for start in range(0, len(commands), AT_A_TIME):
-        some = commands[start : start + AT_A_TIME]
+    for start in range(0, len(commands), BATCH_SIZE):
+        some = commands[start : start + BATCH_SIZE]
         results += await asyncio.gather(*map(leader.apply, some))
     return results
 

@@ -11,8 +11,8 @@ from typing import Any
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Check, Instance
 from splitbrain.impl.features.feature import Feature
-from splitbrain.impl.features.near import nearest_first
-from splitbrain.impl.http.exchange import Exchange, Route, worth
+from splitbrain.impl.features.near import sort_by_distance
+from splitbrain.impl.http.exchange import Exchange, Route, query_headers
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import Reply
 from splitbrain.impl.state import Query, Store
@@ -27,46 +27,52 @@ class InState(Query[list[Check]], frozen=True, tag="Health.ChecksInState"):
 
     def answer(self, store: Store) -> tuple[int, list[Check]]:
         checks = [one for one in store[catalog.CHECKS] if self.state in ("any", one.status)]
-        return catalog.version(store, catalog.ALL_CHECKS), checks
+        return catalog.get_version(store, catalog.ALL_CHECKS), checks
 
 
-async def _node(exchange: Exchange) -> Response:
-    reply = await exchange.ask(catalog.OnNode(catalog.named(exchange, "node")))
+async def _list_node_checks(exchange: Exchange) -> Response:
+    reply = await exchange.request(catalog.OnNode(catalog.name_in_path(exchange, "node")))
     checks = () if reply.result is None else reply.result.checks
-    return await exchange.json_chosen(checks, catalog.check_json, *worth(reply))
+    return await exchange.json_filtered_list(checks, catalog.check_json, *query_headers(reply))
 
 
-async def _checks(exchange: Exchange) -> Response:
+async def _list_service_checks(exchange: Exchange) -> Response:
     """List the checks of a service on all nodes."""
-    reply = await exchange.ask(catalog.Instances(catalog.named(exchange, "service")))
-    instances = await catalog.wanted_instances(exchange, reply.result)
+    reply = await exchange.request(catalog.Instances(catalog.name_in_path(exchange, "service")))
+    instances = await catalog.select_instances(exchange, reply.result)
     own = [check for one in instances for check in one.checks if check.service_id]
-    return await exchange.json_chosen(own, catalog.check_json, *worth(reply))
+    return await exchange.json_filtered_list(own, catalog.check_json, *query_headers(reply))
 
 
-async def _state(exchange: Exchange) -> Response:
+async def _list_checks_in_state(exchange: Exchange) -> Response:
     state = exchange.path.decode(errors="replace")
     if not state:
         raise HttpError(400, "Missing check state")
-    reply = await exchange.ask(InState(state))
-    checks = await nearest_first(exchange, reply.result, attrgetter("node"))
-    return await exchange.json_chosen(checks, catalog.check_json, *worth(reply))
+    reply = await exchange.request(InState(state))
+    checks = await sort_by_distance(exchange, reply.result, attrgetter("node"))
+    return await exchange.json_filtered_list(checks, catalog.check_json, *query_headers(reply))
 
 
-async def _service(exchange: Exchange) -> Response:
-    return await _shown(exchange, await exchange.ask(catalog.Instances(catalog.named(exchange, "service"))))
+async def _list_instances(exchange: Exchange) -> Response:
+    return await _instances_response(
+        exchange, await exchange.request(catalog.Instances(catalog.name_in_path(exchange, "service")))
+    )
 
 
-async def _proxies(exchange: Exchange) -> Response:
-    return await _shown(exchange, await exchange.ask(catalog.Proxies(catalog.named(exchange, "service"))))
+async def _list_proxies(exchange: Exchange) -> Response:
+    return await _instances_response(
+        exchange, await exchange.request(catalog.Proxies(catalog.name_in_path(exchange, "service")))
+    )
 
 
-async def _shown(exchange: Exchange, reply: Reply[tuple[Instance, ...]]) -> Response:
-    instances = await catalog.wanted_instances(exchange, reply.result)
-    if _only_passing(exchange):
+async def _instances_response(exchange: Exchange, reply: Reply[tuple[Instance, ...]]) -> Response:
+    instances = await catalog.select_instances(exchange, reply.result)
+    if _parse_passing(exchange):
         instances = [one for one in instances if is_passing(one)]
 
-    return await exchange.json_chosen(instances, catalog.encoded(exchange, _instance_json), *worth(reply))
+    return await exchange.json_filtered_list(
+        instances, catalog.cached_encoder(exchange, _instance_json), *query_headers(reply)
+    )
 
 
 def _instance_json(exchange: Exchange, one: Instance) -> dict[str, Any]:
@@ -77,7 +83,7 @@ def _instance_json(exchange: Exchange, one: Instance) -> dict[str, Any]:
     }
 
 
-def _only_passing(exchange: Exchange) -> bool:
+def _parse_passing(exchange: Exchange) -> bool:
     given = exchange.parameters.get("passing")
     if given in (None, "false", "False", "FALSE", "f", "F", "0"):
         return False
@@ -94,10 +100,10 @@ def is_passing(instance: Instance) -> bool:
 FEATURE = Feature(
     queries=(InState,),
     routes={
-        "/v1/health/node/": Route(("GET",), _node),
-        "/v1/health/checks/": Route(("GET",), _checks),
-        "/v1/health/state/": Route(("GET",), _state),
-        "/v1/health/service/": Route(("GET",), _service),
-        "/v1/health/connect/": Route(("GET",), _proxies),
+        "/v1/health/node/": Route(("GET",), _list_node_checks),
+        "/v1/health/checks/": Route(("GET",), _list_service_checks),
+        "/v1/health/state/": Route(("GET",), _list_checks_in_state),
+        "/v1/health/service/": Route(("GET",), _list_instances),
+        "/v1/health/connect/": Route(("GET",), _list_proxies),
     },
 )

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from splitbrain.impl.features import catalog, kv, sessions
-from splitbrain.impl.features.catalog.rows import CHECK_IDS, SERVICE_IDS, Named, key_of
+from splitbrain.impl.features.catalog.rows import CHECK_IDS, SERVICE_IDS, Named, join_key
 from splitbrain.impl.features.query import rows as query
 from splitbrain.impl.state import Schema
 
@@ -26,40 +26,40 @@ MORE_INDEXES: list[Callable[[RowsOf], ExpectedIndexes]] = []
 """Features that import this one add their indexes here."""
 
 
-def contradiction(rows: Rows) -> str:
+def find_inconsistency(rows: Rows) -> str:
     """Return a description of the first inconsistency among `rows`, or "" if there is none."""
 
     def all_of(schema: Schema[Any]) -> Mapping[str, Any]:
         return rows.get(schema.name, {})
 
     nodes, services, checks = all_of(catalog.NODES), all_of(catalog.SERVICES), all_of(catalog.CHECKS)
-    ids = {key_of(one.node.lower(), one.id.lower()) for one in services.values()}
+    ids = {join_key(one.node.lower(), one.id.lower()) for one in services.values()}
     of_services = [one for one in checks.values() if one.service_id]
     if any(one.node.lower() not in nodes for one in (*services.values(), *checks.values())):
         return "a service or check refers to a missing node"
-    if not ids.issuperset(key_of(one.node.lower(), one.service_id.lower()) for one in of_services):
+    if not ids.issuperset(join_key(one.node.lower(), one.service_id.lower()) for one in of_services):
         return "a check refers to a missing service"
-    for schema, expected in _indexes(all_of):
+    for schema, expected in _expected_indexes(all_of):
         if not set(all_of(schema).values()).issuperset(expected):
             return f"there is something that {schema.name} do not lead to"
     return ""
 
 
-def _indexes(all_of: RowsOf) -> ExpectedIndexes:
+def _expected_indexes(all_of: RowsOf) -> ExpectedIndexes:
     """Yield each index table with the rows that it must contain."""
     nodes = all_of(catalog.NODES).values()
     yield catalog.NODE_IDS, [Named(one.id, one.name.lower()) for one in nodes if one.id]
     yield (
         SERVICE_IDS,
         [
-            Named(key_of(one.node.lower(), one.id.lower()), one.name.lower())
+            Named(join_key(one.node.lower(), one.id.lower()), one.name.lower())
             for one in all_of(catalog.SERVICES).values()
         ],
     )
     yield (
         CHECK_IDS,
         [
-            Named(key_of(one.node.lower(), one.id.lower()), one.service_id.lower())
+            Named(join_key(one.node.lower(), one.id.lower()), one.service_id.lower())
             for one in all_of(catalog.CHECKS).values()
         ],
     )
@@ -72,4 +72,4 @@ def _indexes(all_of: RowsOf) -> ExpectedIndexes:
     for indexes in MORE_INDEXES:
         yield from indexes(all_of)
     queries = all_of(query.QUERIES).values()
-    yield query.KEYS, [Named(key, one.id) for one in queries for key in query.keys_of(one)]
+    yield query.KEYS, [Named(key, one.id) for one in queries for key in query.index_keys(one)]

@@ -61,12 +61,12 @@ class KeyringOperation(Inquiry[list[Ring]], frozen=True, tag="Internal.KeyringOp
     async def answer(self, server: Standing) -> list[Ring]:
         datacenter = server.identity().datacenter
         pools = server.pools[:1] if self.here_only else server.pools
-        asked = [self._ask(pool, datacenter) for pool in reversed(pools)]
+        asked = [self._query_pool(pool, datacenter) for pool in reversed(pools)]
         if not self.here_only:
-            asked += [self._ask_elsewhere(server, other) for other in server.datacenters()]
+            asked += [self._query_datacenter(server, other) for other in server.datacenters()]
         return [ring for rings in await asyncio.gather(*asked) for ring in rings]
 
-    async def _ask(self, pool: GossipPool, datacenter: str) -> list[Ring]:
+    async def _query_pool(self, pool: GossipPool, datacenter: str) -> list[Ring]:
         try:
             answers = await pool.ask(self.question, keys.encode_request(self.key), self.relay_factor)
         except TooLarge as too_large:
@@ -101,7 +101,7 @@ class KeyringOperation(Inquiry[list[Ring]], frozen=True, tag="Internal.KeyringOp
         )
         return [ring]
 
-    async def _ask_elsewhere(self, server: Standing, datacenter: str) -> list[Ring]:
+    async def _query_datacenter(self, server: Standing, datacenter: str) -> list[Ring]:
         there = msgspec.structs.replace(self, here_only=True, options=DEFAULT)
         options = msgspec.structs.replace(self.options, datacenter=datacenter)
         try:
@@ -115,7 +115,7 @@ class KeyringOperation(Inquiry[list[Ring]], frozen=True, tag="Internal.KeyringOp
             raise
 
 
-def _complaint(rings: list[Ring]) -> str:
+def _format_errors(rings: list[Ring]) -> str:
     """Format the pools' errors as Consul does (go-multierror), or return "" if there are none."""
     errors = []
     for ring in rings:
@@ -132,40 +132,40 @@ def _complaint(rings: list[Ring]) -> str:
 # --- HTTP
 
 
-class _Body(msgspec.Struct, frozen=True):
+class _KeyBody(msgspec.Struct, frozen=True):
     key: str = msgspec.field(name="Key", default="")
 
 
 _QUESTIONS = {"GET": keys.LIST, "POST": keys.INSTALL, "PUT": keys.USE, "DELETE": keys.REMOVE}
 
 
-async def _keyring(exchange: Exchange) -> Response:
+async def _handle_keyring(exchange: Exchange) -> Response:
     listing = exchange.method == "GET"
-    key = b"" if listing else _key(await exchange.body(REQUEST_BYTES_MAX))
+    key = b"" if listing else _parse_key_body(await exchange.body(REQUEST_BYTES_MAX))
     operation = KeyringOperation(
         _QUESTIONS[exchange.method],
         key,
-        _relay_factor(exchange),
-        _here_only(exchange, listing),
+        _parse_relay_factor(exchange),
+        _parse_local_only(exchange, listing),
         Options(token=exchange.token),
     )
-    rings = (await exchange.ask(operation, at_once=True)).result
-    complaint = _complaint(rings)
+    rings = (await exchange.request(operation, at_once=True)).result
+    complaint = _format_errors(rings)
     if complaint:
         raise RequestFailed(complaint)
     return exchange.json(rings) if listing else Response(200)
 
 
-def _key(body: bytes) -> bytes:
+def _parse_key_body(body: bytes) -> bytes:
     try:
-        return b64decode(msgspec.json.decode(body, type=_Body).key, validate=True)
+        return b64decode(msgspec.json.decode(body, type=_KeyBody).key, validate=True)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise HttpError(400, f"Request decode failed: {error}") from None
     except ValueError:
         raise RequestFailed("the key is not in base64") from None
 
 
-def _relay_factor(exchange: Exchange) -> int:
+def _parse_relay_factor(exchange: Exchange) -> int:
     text = exchange.parameters.get("relay-factor", "") or "0"
     if not text.removeprefix("-").isdecimal():
         raise HttpError(400, f"Error parsing relay factor: {text!r} is not a number")
@@ -179,7 +179,7 @@ _BOOLEANS: dict[str, bool] = dict.fromkeys(("1", "t", "T", "TRUE", "true", "True
 )
 
 
-def _here_only(exchange: Exchange, listing: bool) -> bool:
+def _parse_local_only(exchange: Exchange, listing: bool) -> bool:
     text: Any = exchange.parameters.get("local-only", "")
     if text not in _BOOLEANS:
         raise HttpError(400, f"Error parsing local-only: {text!r} is neither true nor false")
@@ -190,5 +190,5 @@ def _here_only(exchange: Exchange, listing: bool) -> bool:
 
 FEATURE = Feature(
     queries=(KeyringOperation,),
-    routes={"/v1/operator/keyring": Route(("GET", "POST", "PUT", "DELETE"), _keyring)},
+    routes={"/v1/operator/keyring": Route(("GET", "POST", "PUT", "DELETE"), _handle_keyring)},
 )

@@ -38,7 +38,7 @@ import msgspec
 
 from splitbrain.impl.features import sessions
 from splitbrain.impl.features.feature import Feature, Leader
-from splitbrain.impl.http.exchange import Exchange, Route, worth
+from splitbrain.impl.http.exchange import Exchange, Route, query_headers
 from splitbrain.impl.http.parameters import Parameters, parse_key, parse_unsigned, refuse_conflict
 from splitbrain.impl.http.response import Header, HttpError, Response
 from splitbrain.impl.requests import RequestFailed
@@ -102,18 +102,18 @@ def get_tree(store: Store, prefix: str) -> tuple[int, list[Pair]]:
     return max((*changes, *removals), default=store[PAIRS].index), pairs
 
 
-def keys(store: Store, prefix: str, separator: str = "") -> tuple[int, list[str]]:
+def list_keys(store: Store, prefix: str, separator: str = "") -> tuple[int, list[str]]:
     """Return the query index and the keys that start with `prefix`, sorted.
 
-    With a separator, the keys are truncated as in `shortened`.
+    With a separator, the keys are truncated as in `truncate_keys`.
     """
     if not prefix:
-        return store[PAIRS].index, shortened(store[PAIRS].keys(), prefix, separator)
+        return store[PAIRS].index, truncate_keys(store[PAIRS].keys(), prefix, separator)
     index, pairs = get_tree(store, prefix)
-    return index, shortened([pair.key for pair in pairs], prefix, separator)
+    return index, truncate_keys([pair.key for pair in pairs], prefix, separator)
 
 
-def shortened(keys: list[str], prefix: str, separator: str) -> list[str]:
+def truncate_keys(keys: list[str], prefix: str, separator: str) -> list[str]:
     """Cut each key after the first separator that follows `prefix`, and drop duplicates."""
     if not separator:
         return keys
@@ -149,7 +149,7 @@ class ListKeys(Query[list[str]], frozen=True, tag="KVS.ListKeys"):
     separator: str = ""
 
     def answer(self, store: Store) -> tuple[int, list[str]]:
-        return keys(store, self.prefix, self.separator)
+        return list_keys(store, self.prefix, self.separator)
 
 
 # --- Changing
@@ -207,7 +207,7 @@ class Delete(Command[bool], frozen=True, tag="delete"):
     def apply(self, store: Store, index: int) -> bool:
         old = store[PAIRS].get(self.key)
         if old is not None:
-            _forget_lock(store, index, old)
+            _remove_lock(store, index, old)
             store[PAIRS].remove(index, self.key)
             store[TOMBSTONES].put(index, Tombstone(self.key, index))
         return True
@@ -237,7 +237,7 @@ class DeleteTree(Command[bool], frozen=True, tag="delete-tree"):
     def apply(self, store: Store, index: int) -> bool:
         if len(store[LOCKS]):
             for pair in store[PAIRS].under(self.prefix):
-                _forget_lock(store, index, pair)
+                _remove_lock(store, index, pair)
         if store[PAIRS].remove_under(index, self.prefix):
             store[TOMBSTONES].remove_under(index, self.prefix)
             if self.prefix:
@@ -292,18 +292,18 @@ class Release(Command[bool | str], frozen=True, tag="unlock"):
         old = store[PAIRS].get(self.key)
         if old is None or old.session != self.session:
             return False
-        _forget_lock(store, index, old)
+        _remove_lock(store, index, old)
         new = Pair(self.key, self.value, self.flags, old.create_index, index, old.lock_index)
         store[PAIRS].put(index, new)
         return True
 
 
-def _forget_lock(store: Store, index: int, pair: Pair) -> None:
+def _remove_lock(store: Store, index: int, pair: Pair) -> None:
     if pair.session is not None:
         store[LOCKS].remove(index, f"{pair.session}\0{pair.key}")
 
 
-def _free(store: Store, index: int, session: sessions.Session) -> list[str]:
+def _release_session_keys(store: Store, index: int, session: sessions.Session) -> list[str]:
     """Release or delete the keys that an ended session had locked, and return them."""
     keys = [lock.key for lock in store[LOCKS].under(f"{session.id}\0")]
     for key in keys:
@@ -316,7 +316,7 @@ def _free(store: Store, index: int, session: sessions.Session) -> list[str]:
     return keys
 
 
-sessions.ENDED.append(_free)
+sessions.INVALIDATED_HOOKS.append(_release_session_keys)
 
 
 class ReapTombstones(Command[bool], frozen=True, tag="reap-tombstones"):
@@ -369,7 +369,7 @@ class Entry(msgspec.Struct, frozen=True, rename="pascal", gc=False):
     session: str | msgspec.UnsetType = msgspec.UNSET
 
 
-def entry(pair: Pair) -> Entry:
+def to_entry(pair: Pair) -> Entry:
     """Convert a pair to Consul's JSON form."""
     return Entry(
         pair.lock_index,
@@ -386,7 +386,7 @@ async def _handle(exchange: Exchange) -> Response:
     key = parse_key(exchange.path)
     if exchange.method == "GET":
         return await _get(exchange, key)
-    done = await exchange.apply(await _change(exchange, key))
+    done = await exchange.apply(await _build_command(exchange, key))
     if isinstance(done, str):
         raise RequestFailed(f"raft apply failed: {done}")
     return exchange.json(done)
@@ -397,26 +397,26 @@ async def _get(exchange: Exchange, key: str) -> Response:
     if "keys" in parameters:
         # Consul once misspelled this parameter, and still accepts both spellings.
         separator = parameters.get("separator", parameters.get("seperator", ""))
-        listed = await exchange.ask(ListKeys(key, separator))
+        listed = await exchange.request(ListKeys(key, separator))
         if not listed.result and key:
-            return Response(404, worth(listed))
-        return exchange.json(listed.result, *worth(listed))
+            return Response(404, query_headers(listed))
+        return exchange.json(listed.result, *query_headers(listed))
     if "recurse" in parameters:
-        tree = await exchange.ask(List(key))
+        tree = await exchange.request(List(key))
         if not tree.result:
-            return Response(404, worth(tree))
-        return await exchange.json_list(tree.result, entry, *worth(tree))
+            return Response(404, query_headers(tree))
+        return await exchange.json_list(tree.result, to_entry, *query_headers(tree))
     if not key:
-        raise _missing_key()
-    reply = await exchange.ask(Get(key))
+        raise _missing_key_error()
+    reply = await exchange.request(Get(key))
     if reply.result is None:
-        return Response(404, worth(reply))
+        return Response(404, query_headers(reply))
     if "raw" in parameters:
-        return Response(200, (*RAW_HEADERS, *worth(reply)), reply.result.value)
-    return exchange.json([entry(reply.result)], *worth(reply))
+        return Response(200, (*RAW_HEADERS, *query_headers(reply)), reply.result.value)
+    return exchange.json([to_entry(reply.result)], *query_headers(reply))
 
 
-async def _change(exchange: Exchange, key: str) -> Command[bool] | Command[bool | str]:
+async def _build_command(exchange: Exchange, key: str) -> Command[bool] | Command[bool | str]:
     """Build the command for a PUT or DELETE request."""
     parameters = exchange.parameters
     if exchange.method == "DELETE":
@@ -424,12 +424,12 @@ async def _change(exchange: Exchange, key: str) -> Command[bool] | Command[bool 
         if "recurse" in parameters:
             return DeleteTree(key)
     if not key:
-        raise _missing_key()
+        raise _missing_key_error()
     if exchange.method == "DELETE":
-        return CompareAndDelete(key, _number(parameters, "cas")) if "cas" in parameters else Delete(key)
+        return CompareAndDelete(key, _parse_number(parameters, "cas")) if "cas" in parameters else Delete(key)
     refuse_conflict(parameters, "cas", "acquire", "release")
-    flags = _number(parameters, "flags")
-    modify_index = _number(parameters, "cas")
+    flags = _parse_number(parameters, "flags")
+    modify_index = _parse_number(parameters, "cas")
     value = await exchange.body(exchange.agent.config.kv_max_value_size)
     if "acquire" in parameters:
         return Acquire(key, value, parameters["acquire"], flags)
@@ -438,7 +438,7 @@ async def _change(exchange: Exchange, key: str) -> Command[bool] | Command[bool 
     return CompareAndSet(key, value, modify_index, flags) if "cas" in parameters else Set(key, value, flags)
 
 
-def _number(parameters: Parameters, name: str) -> int:
+def _parse_number(parameters: Parameters, name: str) -> int:
     """Parse an unsigned query parameter, or return 0 if it is absent."""
     text = parameters.get(name)
     if text is None:
@@ -446,7 +446,7 @@ def _number(parameters: Parameters, name: str) -> int:
     return parse_unsigned(text, f'Invalid {name} "{text}": expected a number from 0 to 18446744073709551615')
 
 
-def _missing_key() -> HttpError:
+def _missing_key_error() -> HttpError:
     return HttpError(400, "Missing key name")
 
 

@@ -10,15 +10,15 @@ MAINTENANCE_IDS = ("_node_maintenance", "_service_maintenance:")
 
 def node_check(reason: str) -> Probe:
     """Return the check that marks the whole node as under maintenance."""
-    return Probe("_node_maintenance", "Node Maintenance Mode", reason or _no_reason("node"))
+    return Probe("_node_maintenance", "Node Maintenance Mode", reason or _default_reason("node"))
 
 
 def service_check(id_: str, reason: str) -> Probe:
     name = f"_service_maintenance:{id_}"
-    return Probe(name, "Service Maintenance Mode", reason or _no_reason("service"), id_)
+    return Probe(name, "Service Maintenance Mode", reason or _default_reason("service"), id_)
 
 
-def _no_reason(what: str) -> str:
+def _default_reason(what: str) -> str:
     return (
         f"Maintenance mode is enabled for this {what}, but no reason was provided. This is a default message."
     )

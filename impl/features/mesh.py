@@ -15,7 +15,7 @@ from typing import Annotated, Any
 import msgspec
 
 from splitbrain.impl.features.feature import Feature
-from splitbrain.impl.http.exchange import Exchange, Route, worth
+from splitbrain.impl.http.exchange import Exchange, Route, query_headers
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import Order, Standing
@@ -42,21 +42,21 @@ class ConfigEntries(Query[list[Any]], frozen=True, tag="ConfigEntry.List"):
         return 1, []
 
 
-async def _config(exchange: Exchange) -> Response:
+async def _handle_config_entry(exchange: Exchange) -> Response:
     kind, slash, name = parse_key(exchange.path).partition("/")
     if exchange.method == "DELETE":
         if not slash:
             raise HttpError(404, "Must provide both a kind and name to delete")
-        _check(kind, 400)
+        _validate_kind(kind, 400)
         return exchange.json(False if "cas" in exchange.parameters else {})
-    _check(kind, 500)
-    reply = await exchange.ask(ConfigEntries())
+    _validate_kind(kind, 500)
+    reply = await exchange.request(ConfigEntries())
     if slash:
-        raise HttpError(404, f'Config entry not found for "{kind}" / "{name}"', *worth(reply))
-    return exchange.json(reply.result, *worth(reply))
+        raise HttpError(404, f'Config entry not found for "{kind}" / "{name}"', *query_headers(reply))
+    return exchange.json(reply.result, *query_headers(reply))
 
 
-def _check(kind: str, status: int) -> None:
+def _validate_kind(kind: str, status: int) -> None:
     if kind not in KINDS:
         raise HttpError(status, f"invalid config entry kind: {kind}")
 
@@ -106,18 +106,18 @@ class Roots(Query[Root | None], frozen=True, tag="ConnectCA.Roots"):
         return store[ROOTS].index, store[ROOTS].get("")
 
 
-async def _roots(exchange: Exchange) -> Response:
+async def _get_roots(exchange: Exchange) -> Response:
     config = exchange.agent.config
     if not config.connect:
         raise HttpError(500, NO_CONNECT)
-    reply = await exchange.ask(Roots())
+    reply = await exchange.request(Roots())
     if reply.result is None:
-        await exchange.ask(Make(config.connect_cluster_id or exchange.agent.new_id()), at_once=True)
-        reply = await exchange.ask(Roots())
+        await exchange.request(Make(config.connect_cluster_id or exchange.agent.new_id()), at_once=True)
+        reply = await exchange.request(Roots())
     root = reply.result
     assert root is not None
     shown = _root_json(root, reply.index)
-    headers = worth(reply)
+    headers = query_headers(reply)
     return exchange.json(
         {"ActiveRootID": shown["ID"], "TrustDomain": f"{root.trust_domain}.consul", "Roots": [shown]},
         *headers,
@@ -148,16 +148,16 @@ def _root_json(root: Root, index: int) -> dict[str, Any]:
     }
 
 
-async def _no_gateways(exchange: Exchange) -> Response:
-    reply = await exchange.ask(ConfigEntries())
-    return exchange.json(reply.result, *worth(reply))
+async def _list_no_gateways(exchange: Exchange) -> Response:
+    reply = await exchange.request(ConfigEntries())
+    return exchange.json(reply.result, *query_headers(reply))
 
 
-async def _no_connect(exchange: Exchange) -> Response:
+async def _refuse_connect(exchange: Exchange) -> Response:
     raise HttpError(500, NO_CONNECT)
 
 
-async def _no_peering(exchange: Exchange) -> Response:
+async def _refuse_peering(exchange: Exchange) -> Response:
     raise HttpError(500, NO_PEERING)
 
 
@@ -166,21 +166,21 @@ FEATURE = Feature(
     commands=(Begin,),
     queries=(ConfigEntries, Roots, Make),
     routes={
-        "/v1/config/": Route(("GET", "DELETE"), _config),
-        "/v1/config": Route(("PUT",), _no_connect),
-        "/v1/agent/connect/authorize": Route(("POST",), _no_connect),
-        "/v1/agent/connect/ca/roots": Route(("GET",), _roots),
-        "/v1/agent/connect/ca/leaf/": Route(("GET",), _no_connect),
-        "/v1/connect/ca/configuration": Route(("GET", "PUT"), _no_connect),
-        "/v1/connect/ca/roots": Route(("GET",), _roots),
-        "/v1/connect/intentions": Route(("GET", "POST"), _no_connect),
-        "/v1/connect/intentions/": Route(("GET", "PUT", "DELETE"), _no_connect),
-        "/v1/discovery-chain/": Route(("GET", "POST"), _no_connect),
-        "/v1/catalog/gateway-services/": Route(("GET",), _no_gateways),
-        "/v1/health/ingress/": Route(("GET",), _no_gateways),
-        "/v1/peering/token": Route(("POST",), _no_peering),
-        "/v1/peering/establish": Route(("POST",), _no_peering),
-        "/v1/peering/": Route(("GET", "DELETE"), _no_peering),
-        "/v1/peerings": Route(("GET",), _no_peering),
+        "/v1/config/": Route(("GET", "DELETE"), _handle_config_entry),
+        "/v1/config": Route(("PUT",), _refuse_connect),
+        "/v1/agent/connect/authorize": Route(("POST",), _refuse_connect),
+        "/v1/agent/connect/ca/roots": Route(("GET",), _get_roots),
+        "/v1/agent/connect/ca/leaf/": Route(("GET",), _refuse_connect),
+        "/v1/connect/ca/configuration": Route(("GET", "PUT"), _refuse_connect),
+        "/v1/connect/ca/roots": Route(("GET",), _get_roots),
+        "/v1/connect/intentions": Route(("GET", "POST"), _refuse_connect),
+        "/v1/connect/intentions/": Route(("GET", "PUT", "DELETE"), _refuse_connect),
+        "/v1/discovery-chain/": Route(("GET", "POST"), _refuse_connect),
+        "/v1/catalog/gateway-services/": Route(("GET",), _list_no_gateways),
+        "/v1/health/ingress/": Route(("GET",), _list_no_gateways),
+        "/v1/peering/token": Route(("POST",), _refuse_peering),
+        "/v1/peering/establish": Route(("POST",), _refuse_peering),
+        "/v1/peering/": Route(("GET", "DELETE"), _refuse_peering),
+        "/v1/peerings": Route(("GET",), _refuse_peering),
     },
 )

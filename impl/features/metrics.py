@@ -27,13 +27,13 @@ LABELS = {"api.http": ("method", "path")}
 LEVELS = {"TRACE": 5, "DEBUG": 10, "INFO": 20, "WARN": 30, "ERR": 40, "ERROR": 40}
 
 
-class Figure(NamedTuple):
+class Metric(NamedTuple):
     name: str
     labels: Mapping[str, str]
     value: float | Sample
 
 
-def _runtime() -> dict[str, float]:
+def _runtime_gauges() -> dict[str, float]:
     """Return the process's memory, task and garbage collection gauges, under Consul's names."""
     with open("/proc/self/statm", "rb") as statm:
         pages = int(statm.read().split()[1])
@@ -46,27 +46,27 @@ def _runtime() -> dict[str, float]:
     }
 
 
-def _samples(exchange: Exchange) -> Iterator[Figure]:
+def _sample_metrics(exchange: Exchange) -> Iterator[Metric]:
     for (name, values), sample in sorted(exchange.agent.samples.items()):
-        texts = [value if isinstance(value, str) else _label(value) for value in values]
-        yield Figure(f"consul.{name}", dict(zip(LABELS.get(name, ()), texts, strict=True)), sample)
+        texts = [value if isinstance(value, str) else _path_to_label(value) for value in values]
+        yield Metric(f"consul.{name}", dict(zip(LABELS.get(name, ()), texts, strict=True)), sample)
 
 
-def _label(path: bytes) -> str:
+def _path_to_label(path: bytes) -> str:
     """Convert a route's path to a label value: `/v1/kv/` becomes `v1_kv_`."""
     return path.decode("latin-1").removeprefix("/").replace("/", "_")
 
 
-async def _metrics(exchange: Exchange) -> Response:
-    gauges = {**exchange.agent.gauges(), **_runtime()}
+async def _get_metrics(exchange: Exchange) -> Response:
+    gauges = {**exchange.agent.gauges(), **_runtime_gauges()}
     counters = exchange.agent.counters()
     if exchange.parameters.get("format") == "prometheus":
-        figures = [
-            *(("gauge", Figure(name, {}, value)) for name, value in sorted(gauges.items())),
-            *(("counter", Figure(name, {}, count)) for name, count in sorted(counters.items())),
-            *(("summary", figure) for figure in _samples(exchange)),
+        metrics = [
+            *(("gauge", Metric(name, {}, value)) for name, value in sorted(gauges.items())),
+            *(("counter", Metric(name, {}, count)) for name, count in sorted(counters.items())),
+            *(("summary", metric) for metric in _sample_metrics(exchange)),
         ]
-        return Response(200, ((b"content-type", b"text/plain; version=0.0.4"),), _prometheus(figures))
+        return Response(200, ((b"content-type", b"text/plain; version=0.0.4"),), _format_prometheus(metrics))
     return exchange.json(
         {
             "Timestamp": exchange.agent.wall_time(),
@@ -78,33 +78,33 @@ async def _metrics(exchange: Exchange) -> Response:
                 {"Name": name, "Count": count, "Sum": count, "Labels": {}}
                 for name, count in sorted(counters.items())
             ],
-            "Samples": [_sample_json(figure) for figure in _samples(exchange)],
+            "Samples": [_sample_json(metric) for metric in _sample_metrics(exchange)],
         }
     )
 
 
-def _sample_json(figure: Figure) -> dict[str, Any]:
-    sample = figure.value
+def _sample_json(metric: Metric) -> dict[str, Any]:
+    sample = metric.value
     assert isinstance(sample, Sample)
     return {
-        "Name": figure.name,
+        "Name": metric.name,
         "Count": sample.count,
         "Sum": sample.total,
         "Min": sample.least,
         "Max": sample.most,
         "Mean": sample.mean,
         "Stddev": sample.deviation,
-        "Labels": figure.labels,
+        "Labels": metric.labels,
     }
 
 
-def _prometheus(figures: list[tuple[str, Figure]]) -> bytes:
+def _format_prometheus(metrics: list[tuple[str, Metric]]) -> bytes:
     """Format (type, metric) pairs as Prometheus text.
 
     Source: https://prometheus.io/docs/instrumenting/exposition_formats/
     """
     lines, before = [], ""
-    for kind, (name, labels, value) in figures:
+    for kind, (name, labels, value) in metrics:
         name = re.sub(r"[^a-zA-Z0-9_:]", "_", name)
         if name != before:
             lines += [f"# HELP {name} {name}", f"# TYPE {name} {kind}"]
@@ -123,19 +123,19 @@ async def _monitor(exchange: Exchange) -> Response:
     level = LEVELS.get(given.upper())
     if level is None:
         raise HttpError(400, f"Unknown log level: {given}")
-    return Response(200, (TEXT,), stream=_lines(exchange, level, "logjson" in exchange.parameters))
+    return Response(200, (TEXT,), stream=_stream_log_lines(exchange, level, "logjson" in exchange.parameters))
 
 
-async def _lines(exchange: Exchange, level: int, as_json: bool) -> AsyncIterator[bytes]:
+async def _stream_log_lines(exchange: Exchange, level: int, as_json: bool) -> AsyncIterator[bytes]:
     """Yield the agent's log lines at `level` and above, until the client disconnects."""
     with following(level, as_json) as follower:
         while True:
-            yield (await exchange.while_there(follower.next())).encode(errors="backslashreplace")
+            yield (await exchange.await_while_connected(follower.next())).encode(errors="backslashreplace")
 
 
 FEATURE = Feature(
     routes={
-        "/v1/agent/metrics": Route(("GET",), _metrics),
+        "/v1/agent/metrics": Route(("GET",), _get_metrics),
         "/v1/agent/monitor": Route(("GET",), _monitor),
     }
 )

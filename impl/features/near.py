@@ -18,14 +18,14 @@ from splitbrain.impl.state import Query, Schema, Store
 
 Item = TypeVar("Item")
 
-AT_A_TIME = 1000
+BATCH_SIZE = 1000
 """How many nodes one `Distances` query covers. That takes a server about a millisecond."""
 
 
 PLACES = Schema("coordinates", Place, lambda place: place.node.lower())
 
 
-def distances(store: Store, near: str, nodes: Sequence[str]) -> list[float]:
+def distances_from(store: Store, near: str, nodes: Sequence[str]) -> list[float]:
     """Return the distance in seconds from `near` to each node, or an empty list if `near` has no
     coordinate."""
     here = store[PLACES].get(near.lower())
@@ -47,10 +47,10 @@ class Distances(Query[list[float]], frozen=True, tag="Coordinate.Distances"):
     nodes: tuple[str, ...]
 
     def answer(self, store: Store) -> tuple[int, list[float]]:
-        return store[PLACES].index, distances(store, self.near, self.nodes)
+        return store[PLACES].index, distances_from(store, self.near, self.nodes)
 
 
-async def nearest_first(
+async def sort_by_distance(
     exchange: Exchange, items: Sequence[Item], node_of: Callable[[Item], str]
 ) -> Sequence[Item]:
     """Sort items by their nodes' distance, if the request has `?near`. Raises RequestFailed or HttpError."""
@@ -63,8 +63,8 @@ async def nearest_first(
         near = exchange.agent.config.node_name
     nodes = tuple(dict.fromkeys(map(node_of, items)))
     away: dict[str, float] = {}
-    for start in range(0, len(nodes), AT_A_TIME):
-        some = nodes[start : start + AT_A_TIME]
-        found = (await exchange.ask(Distances(near, some), at_once=True)).result
+    for start in range(0, len(nodes), BATCH_SIZE):
+        some = nodes[start : start + BATCH_SIZE]
+        found = (await exchange.request(Distances(near, some), at_once=True)).result
         away |= zip(some, found, strict=False)
     return sorted(items, key=lambda item: away.get(node_of(item), inf))

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from splitbrain.impl.features.cluster import cluster
+from splitbrain.impl.features.cluster import get_cluster
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.formats.durations import format_duration
 from splitbrain.impl.http.exchange import Exchange, Route
@@ -20,7 +20,7 @@ from splitbrain.impl.raft import ProposalRefused, RemoveServer, Role, TransferRe
 from splitbrain.impl.requests import Code, Order, RequestFailed, Standing
 
 SECOND_NS = 1_000_000_000
-HEARD_NS = SECOND_NS // 2
+LAST_CONTACT_NS_MIN = SECOND_NS // 2
 """The lower bound of the last-contact threshold, because an idle follower only responds to heartbeats."""
 ALIVE_NS = 2 * SECOND_NS
 """How long a peer may go without contact with the leader and still count as alive."""
@@ -41,7 +41,7 @@ class Peer(msgspec.Struct, frozen=True, rename={"id": "ID"}):
     protocol: str = msgspec.field(name="ProtocolVersion", default="3")
 
 
-def peers_of(server: Standing) -> list[Peer]:
+def list_peers(server: Standing) -> list[Peer]:
     """Return the Raft peers as the leader `server` sees them."""
     core, names = server.core, server.names()
     peers = []
@@ -64,7 +64,7 @@ def peers_of(server: Standing) -> list[Peer]:
 
 class ListPeers(Order[list[Peer]], frozen=True, tag="Operator.RaftGetConfiguration"):
     async def answer(self, server: Standing) -> list[Peer]:
-        return peers_of(server)
+        return list_peers(server)
 
 
 class RemovePeer(Order[bool], frozen=True, tag="Operator.RaftRemovePeer"):
@@ -75,7 +75,7 @@ class RemovePeer(Order[bool], frozen=True, tag="Operator.RaftRemovePeer"):
     """The parameter that `peer` came from, "id" or "address", for error messages."""
 
     async def answer(self, server: Standing) -> bool:
-        peers = peers_of(server)
+        peers = list_peers(server)
         found = next((peer for peer in peers if self.peer in (peer.id, peer.address)), None)
         if found is None:
             quoted = msgspec.json.encode(self.peer).decode()
@@ -124,15 +124,15 @@ class Health(msgspec.Struct, frozen=True):
     healthy: bool
 
 
-def health_of(server: Standing) -> list[Health]:
+def servers_health(server: Standing) -> list[Health]:
     """Return the health of every Raft peer. `server` must be the leader."""
-    core, autopilot = server.core, cluster(server.driver.machine.store).autopilot
+    core, autopilot = server.core, get_cluster(server.driver.machine.store).autopilot
     found = []
-    for peer in peers_of(server):
+    for peer in list_peers(server):
         progress = core.progress.get(peer.id)
         silent_ns = 0 if progress is None else server.now_ns() - progress.contact_ns
         healthy = (
-            silent_ns <= max(autopilot.last_contact_threshold_ns, HEARD_NS)
+            silent_ns <= max(autopilot.last_contact_threshold_ns, LAST_CONTACT_NS_MIN)
             and core.last_index - peer.last_index <= autopilot.max_trailing_logs
         )
         found.append(Health(peer, silent_ns, core.term, healthy))
@@ -141,23 +141,23 @@ def health_of(server: Standing) -> list[Health]:
 
 class ServerHealth(Order[list[Health]], frozen=True, tag="Operator.ServerHealth"):
     async def answer(self, server: Standing) -> list[Health]:
-        return health_of(server)
+        return servers_health(server)
 
 
-def tolerance(servers: Sequence[Health]) -> int:
+def failure_tolerance(servers: Sequence[Health]) -> int:
     """Return how many more voters can fail without losing the quorum."""
     voters = [one for one in servers if one.peer.voter]
     return max(0, sum(one.healthy for one in voters) - (len(voters) // 2 + 1))
 
 
-def _builds(exchange: Exchange) -> dict[str, str]:
+def _versions_by_id(exchange: Exchange) -> dict[str, str]:
     """Return each member's version, by node id."""
     return {one.tags.get("id", ""): one.tags.get("build", "") for one in exchange.agent.members()}
 
 
-async def _health(exchange: Exchange) -> Response:
+async def _get_health(exchange: Exchange) -> Response:
     """Return the servers' autopilot health, with status 429 if any is unhealthy."""
-    servers, builds = (await exchange.ask(ServerHealth(), at_once=True)).result, _builds(exchange)
+    servers, builds = (await exchange.request(ServerHealth(), at_once=True)).result, _versions_by_id(exchange)
     shown = [
         {
             "ID": one.peer.id,
@@ -175,13 +175,13 @@ async def _health(exchange: Exchange) -> Response:
         for one in servers
     ]
     healthy = all(one.healthy for one in servers)
-    answer = {"Healthy": healthy, "FailureTolerance": tolerance(servers), "Servers": shown}
+    answer = {"Healthy": healthy, "FailureTolerance": failure_tolerance(servers), "Servers": shown}
     return exchange.json(answer)._replace(status=200 if healthy else 429)
 
 
-async def _state(exchange: Exchange) -> Response:
+async def _get_state(exchange: Exchange) -> Response:
     """Return the autopilot state, with the servers keyed by id."""
-    servers, builds = (await exchange.ask(ServerHealth(), at_once=True)).result, _builds(exchange)
+    servers, builds = (await exchange.request(ServerHealth(), at_once=True)).result, _versions_by_id(exchange)
     shown = {
         one.peer.id: {
             "Version": builds.get(one.peer.id, ""),
@@ -201,7 +201,7 @@ async def _state(exchange: Exchange) -> Response:
     return exchange.json(
         {
             "Healthy": all(one.healthy for one in servers),
-            "FailureTolerance": tolerance(servers),
+            "FailureTolerance": failure_tolerance(servers),
             "Leader": next((one.peer.id for one in servers if one.peer.leader), ""),
             "Voters": [one.peer.id for one in servers if one.peer.voter],
             "Servers": shown,
@@ -209,12 +209,12 @@ async def _state(exchange: Exchange) -> Response:
     )
 
 
-async def _configuration(exchange: Exchange) -> Response:
-    peers = (await exchange.ask(ListPeers(), at_once=True)).result
+async def _get_configuration(exchange: Exchange) -> Response:
+    peers = (await exchange.request(ListPeers(), at_once=True)).result
     return exchange.json({"Servers": peers, "Index": 0})
 
 
-async def _peer(exchange: Exchange) -> Response:
+async def _remove_peer(exchange: Exchange) -> Response:
     given = [(exchange.parameters[by], by) for by in ("id", "address") if by in exchange.parameters]
     if len(given) > 1:
         raise HttpError(400, "Must specify only one of ?id or ?address")
@@ -222,22 +222,22 @@ async def _peer(exchange: Exchange) -> Response:
         raise HttpError(
             400, "Must specify either ?id with the server's ID or ?address with IP:port of peer to remove"
         )
-    await exchange.ask(RemovePeer(*given[0]), at_once=True)
+    await exchange.request(RemovePeer(*given[0]), at_once=True)
     return Response(200)
 
 
-async def _transfer(exchange: Exchange) -> Response:
+async def _transfer_leader(exchange: Exchange) -> Response:
     peer = exchange.parameters.get("id") or None
-    return exchange.json({"Success": (await exchange.ask(TransferLeader(peer), at_once=True)).result})
+    return exchange.json({"Success": (await exchange.request(TransferLeader(peer), at_once=True)).result})
 
 
 FEATURE = Feature(
     queries=(ListPeers, RemovePeer, TransferLeader, ServerHealth),
     routes={
-        "/v1/operator/autopilot/health": Route(("GET",), _health),
-        "/v1/operator/autopilot/state": Route(("GET",), _state),
-        "/v1/operator/raft/configuration": Route(("GET",), _configuration),
-        "/v1/operator/raft/peer": Route(("DELETE",), _peer),
-        "/v1/operator/raft/transfer-leader": Route(("POST", "PUT"), _transfer),
+        "/v1/operator/autopilot/health": Route(("GET",), _get_health),
+        "/v1/operator/autopilot/state": Route(("GET",), _get_state),
+        "/v1/operator/raft/configuration": Route(("GET",), _get_configuration),
+        "/v1/operator/raft/peer": Route(("DELETE",), _remove_peer),
+        "/v1/operator/raft/transfer-leader": Route(("POST", "PUT"), _transfer_leader),
     },
 )

@@ -21,7 +21,7 @@ class ServerInfo:
     """The server's `bootstrap_expect`; 0 if it does not bootstrap."""
 
     @property
-    def text(self) -> str:
+    def address_text(self) -> str:
         return host_port(*self.address)
 
 

@@ -47,7 +47,7 @@ SEVERITY = {PASSING: 200, WARNING: 429, CRITICAL: 503, MAINTENANCE: 503}
 Duration = str | int
 
 
-class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
+class CheckDefinition(msgspec.Struct, frozen=True, rename="pascal"):
     """A check definition, from a request body or a configuration file."""
 
     id: str = ""
@@ -88,7 +88,7 @@ class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
     namespace: str = ""
     partition: str = ""
 
-    def probe(self, id_: str, name: str, service_id: str, *, scripts: bool) -> Probe:
+    def to_probe(self, id_: str, name: str, service_id: str, *, scripts: bool) -> Probe:
         """Convert the definition to a `Probe`, with `id_` and `name` as defaults. Raises HttpError 400."""
         others = (
             self.udp,
@@ -99,10 +99,10 @@ class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
             self.alias_node,
         )
         if any((*others, self.alias_service)):
-            raise _invalid("this agent supports only HTTP, TCP, script and TTL checks")
+            raise _invalid_check_error("this agent supports only HTTP, TCP, script and TTL checks")
         script = self.args or self.script_args
         if script and not scripts:
-            raise _invalid(
+            raise _invalid_check_error(
                 "Scripts are disabled on this agent; to enable, configure 'enable_script_checks' "
                 "('enable_local_script_checks' allows them in configuration files, but not from remote calls)"
             )
@@ -110,17 +110,19 @@ class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
             raise HttpError(400, "Bad check status")
         ttl_ns, interval_ns = _duration_ns(self.ttl), _duration_ns(self.interval)
         if interval_ns and ttl_ns:
-            raise _invalid("Interval and TTL cannot both be specified")
+            raise _invalid_check_error("Interval and TTL cannot both be specified")
         if (script or self.http or self.tcp) and interval_ns <= 0:
-            raise _invalid("Interval must be > 0 for Script, HTTP, H2PING, TCP, UDP or OSService checks")
+            raise _invalid_check_error(
+                "Interval must be > 0 for Script, HTTP, H2PING, TCP, UDP or OSService checks"
+            )
         if not (script or self.http or self.tcp) and ttl_ns <= 0:
-            raise _invalid("TTL must be > 0 for TTL checks")
+            raise _invalid_check_error("TTL must be > 0 for TTL checks")
         if self.tcp and not self.tcp.rpartition(":")[2].isdecimal():
-            raise _invalid(f"{self.tcp!r} is no host and port")
+            raise _invalid_check_error(f"{self.tcp!r} is no host and port")
         try:
             catalog.check_names(self.check_id, self.id, name, self.name)
-        except catalog.Impossible as error:
-            raise _invalid(str(error)) from None
+        except catalog.InvalidChange as error:
+            raise _invalid_check_error(str(error)) from None
         after_ns = _duration_ns(self.deregister_critical_service_after)
         return Probe(
             self.check_id or self.id or id_,
@@ -147,7 +149,7 @@ class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
         )
 
 
-class GivenService(msgspec.Struct, frozen=True, rename="pascal"):
+class ServiceDefinition(msgspec.Struct, frozen=True, rename="pascal"):
     """A service definition, from a request body or a configuration file."""
 
     id: str = ""
@@ -156,11 +158,11 @@ class GivenService(msgspec.Struct, frozen=True, rename="pascal"):
     address: str = ""
     port: int = 0
     meta: dict[str, str] = {}
-    tagged_addresses: dict[str, catalog.GivenAddress] = {}
-    weights: catalog.GivenWeights = catalog.GivenWeights()
+    tagged_addresses: dict[str, catalog.AddressBody] = {}
+    weights: catalog.WeightsBody = catalog.WeightsBody()
     enable_tag_override: bool = False
-    check: GivenCheck | None = None
-    checks: tuple[GivenCheck, ...] = ()
+    check: CheckDefinition | None = None
+    checks: tuple[CheckDefinition, ...] = ()
     kind: str = ""
     proxy: dict[str, Any] = {}
     connect: dict[str, Any] = {}
@@ -169,7 +171,7 @@ class GivenService(msgspec.Struct, frozen=True, rename="pascal"):
     namespace: str = ""
     partition: str = ""
 
-    def service(self, node: str) -> Service:
+    def to_service(self, node: str) -> Service:
         """Convert the definition to a `Service` on `node`. Raises HttpError 400 if it is invalid."""
         if not self.name:
             raise HttpError(400, "Missing service name")
@@ -181,14 +183,14 @@ class GivenService(msgspec.Struct, frozen=True, rename="pascal"):
             raise HttpError(400, "Invalid Weights: DNS Weight must be between 0 and 65535")
         if any(name.lower().replace("_", "") == "sidecarservice" for name in self.connect):
             raise HttpError(400, "a sidecar needs a service mesh, which this agent does not have")
-        given = catalog.GivenService(
+        given = catalog.ServiceBody(
             self.id or self.name,
             self.name,
             self.tags,
             self.address,
             self.port,
             self.meta,
-            self._addresses(),
+            self._tagged_addresses(),
             self.weights,
             self.enable_tag_override,
             self.kind,
@@ -198,36 +200,36 @@ class GivenService(msgspec.Struct, frozen=True, rename="pascal"):
         )
         try:
             catalog.check_names(given.id, given.service)
-            return given.on(node)
-        except catalog.Impossible as error:
+            return given.to_row(node)
+        except catalog.InvalidChange as error:
             raise HttpError(400, str(error)) from None
 
-    def _addresses(self) -> dict[str, catalog.GivenAddress]:
+    def _tagged_addresses(self) -> dict[str, catalog.AddressBody]:
         """Return the tagged addresses, with the service's own IP address as the default for LAN and WAN."""
         try:
             version = ipaddress.ip_address(self.address).version
         except ValueError:  # a host name, or empty
             return self.tagged_addresses
-        own = catalog.GivenAddress(self.address, self.port)
+        own = catalog.AddressBody(self.address, self.port)
         return {f"lan_ipv{version}": own, f"wan_ipv{version}": own, **self.tagged_addresses}
 
-    def probes(self, *, scripts: bool) -> list[Probe]:
+    def to_probes(self, *, scripts: bool) -> list[Probe]:
         """Return the checks embedded in the service definition. Raises HttpError 400 if one is invalid."""
-        given = [one for one in (*self.checks, self.check) if one not in (None, GivenCheck())]
+        given = [one for one in (*self.checks, self.check) if one not in (None, CheckDefinition())]
         id_ = self.id or self.name
         made = []
         for number, one in enumerate(given, 1):
             own = f"service:{id_}" if len(given) == 1 else f"service:{id_}:{number}"
-            made.append(one.probe(own, f"Service '{self.name}' check", id_, scripts=scripts))
+            made.append(one.to_probe(own, f"Service '{self.name}' check", id_, scripts=scripts))
         return made
 
 
-class GivenUpdate(msgspec.Struct, frozen=True, rename="pascal"):
+class CheckUpdateBody(msgspec.Struct, frozen=True, rename="pascal"):
     status: str = ""
     output: str = ""
 
 
-def _invalid(why: str) -> HttpError:
+def _invalid_check_error(why: str) -> HttpError:
     return HttpError(400, f"Invalid check: {why}")
 
 
@@ -240,7 +242,7 @@ def _duration_ns(given: Duration) -> int:
         raise HttpError(400, f"Request decode failed: invalid duration: {error}") from None
 
 
-def define(config: AgentConfig, services: Sequence[Any], checks: Sequence[Any]) -> AgentConfig:
+def add_definitions(config: AgentConfig, services: Sequence[Any], checks: Sequence[Any]) -> AgentConfig:
     """Return `config` with the services and checks that the configuration files define.
 
     Raises ValueError, which names the invalid definition.
@@ -250,27 +252,27 @@ def define(config: AgentConfig, services: Sequence[Any], checks: Sequence[Any]) 
     probes: list[Probe] = []
     tokens: dict[str, str] = {}
     for number, given in enumerate(services, 1):
-        with _naming("services", number, given):
-            one = body.convert(given, GivenService)
-            service = one.service(config.node_name)
+        with _locate_errors("services", number, given):
+            one = body.convert(given, ServiceDefinition)
+            service = one.to_service(config.node_name)
             made[service.id] = service
-            own = one.probes(scripts=scripts)
+            own = one.to_probes(scripts=scripts)
             probes += own
             tokens |= dict.fromkeys([definition_key(service), *map(definition_key, own)], one.token)
     for number, given in enumerate(checks, 1):
-        with _naming("checks", number, given):
-            check = body.convert(given, GivenCheck)
+        with _locate_errors("checks", number, given):
+            check = body.convert(given, CheckDefinition)
             if not check.name:
                 raise ValueError("Missing check name")
             if check.service_id and check.service_id not in made:
                 raise ValueError(f'ServiceID "{check.service_id}" is defined nowhere')
-            probes.append(check.probe(check.name, check.name, check.service_id, scripts=scripts))
+            probes.append(check.to_probe(check.name, check.name, check.service_id, scripts=scripts))
             tokens[definition_key(probes[-1])] = check.token
     return replace(config, services=tuple(made.values()), checks=tuple(probes), definition_tokens=tokens)
 
 
 @contextlib.contextmanager
-def _naming(key: str, number: int, given: Any) -> Iterator[None]:
+def _locate_errors(key: str, number: int, given: Any) -> Iterator[None]:
     """Re-raise a validation error as a ValueError that names the definition."""
     try:
         yield
@@ -284,27 +286,27 @@ def _naming(key: str, number: int, given: Any) -> Iterator[None]:
 
 
 async def _register(exchange: Exchange) -> Response:
-    given = await body.read(exchange, GivenService)
+    given = await body.read(exchange, ServiceDefinition)
     config = exchange.agent.config
-    probes = given.probes(scripts=config.enable_script_checks)
+    probes = given.to_probes(scripts=config.enable_script_checks)
     alone = exchange.parameters.get("replace-existing-checks", "false") in ("", "true")
-    service = given.service(config.node_name)
+    service = given.to_service(config.node_name)
     authority = await exchange.authority()
     authority.require(WRITE, "service", service.name)
-    _require_service(exchange, authority, service.id)
-    token = given.token or exchange.given_token
+    _require_service_write(exchange, authority, service.id)
+    token = given.token or exchange.request_token
     await exchange.agent.local.register(service, probes, token, alone=alone)
-    return await _done(exchange)
+    return await _respond_after_sync(exchange)
 
 
-def _require_service(exchange: Exchange, authority: Authority, id_: str) -> None:
+def _require_service_write(exchange: Exchange, authority: Authority, id_: str) -> None:
     """Require write access to the local service with this id, if it exists. Raises Denied."""
     known = exchange.agent.local.services.get(id_)
     if known is not None:
         authority.require(WRITE, "service", known.name)
 
 
-def _require_check(exchange: Exchange, authority: Authority, id_: str) -> None:
+def _require_check_write(exchange: Exchange, authority: Authority, id_: str) -> None:
     """Require write access to the service or node of a local check, if the check exists. Raises Denied."""
     known = exchange.agent.local.checks.get(id_)
     if known is not None and known.service_name:
@@ -313,21 +315,21 @@ def _require_check(exchange: Exchange, authority: Authority, id_: str) -> None:
         authority.require(WRITE, "node", exchange.agent.config.node_name)
 
 
-async def _done(exchange: Exchange) -> Response:
+async def _respond_after_sync(exchange: Exchange) -> Response:
     """Wait briefly for the change to reach the catalog, then return status 200."""
-    await exchange.agent.local.settled()
+    await exchange.agent.local.wait_for_sync()
     return Response(200)
 
 
 async def _deregister(exchange: Exchange) -> Response:
     id_ = parse_key(exchange.path)
-    _require_service(exchange, await exchange.authority(), id_)
+    _require_service_write(exchange, await exchange.authority(), id_)
     if not await exchange.agent.local.deregister(id_):
-        raise _unknown("service", id_)
-    return await _done(exchange)
+        raise _unknown_id_error("service", id_)
+    return await _respond_after_sync(exchange)
 
 
-def _unknown(what: str, id_: str) -> HttpError:
+def _unknown_id_error(what: str, id_: str) -> HttpError:
     quoted = msgspec.json.encode(id_).decode()
     return HttpError(
         404, f"Unknown {what} ID {quoted}. Ensure that the {what} ID is passed, not the {what} name."
@@ -345,15 +347,15 @@ def _service_json(exchange: Exchange, one: Service) -> dict[str, Any]:
     return {**shown, "Port": one.port, "Meta": one.meta, "Datacenter": exchange.agent.config.datacenter}
 
 
-async def _services(exchange: Exchange) -> Response:
+async def _list_services(exchange: Exchange) -> Response:
     shown = {id_: _service_json(exchange, one) for id_, one in exchange.agent.local.services.items()}
-    wants, authority = exchange.wants(), await exchange.authority()
+    wants, authority = exchange.compile_filter(), await exchange.authority()
     left = {id_: one for id_, one in shown.items() if wants(one)}
     seen = {id_: one for id_, one in left.items() if authority.may(READ, "service", one["Service"])}
-    return exchange.json(seen, *exchange.hidden(len(left) - len(seen)))
+    return exchange.json(seen, *exchange.filtered_header(len(left) - len(seen)))
 
 
-async def _service(exchange: Exchange) -> Response:
+async def _get_service(exchange: Exchange) -> Response:
     """Return a local service. With `?hash=`, block until its content hash differs or the wait time ends."""
     id_, known = parse_key(exchange.path), exchange.parameters.get("hash", "")
     options, limits = exchange.options, exchange.agent.config.http
@@ -362,14 +364,14 @@ async def _service(exchange: Exchange) -> Response:
         async with asyncio.timeout(wait_ns / 1e9):
             while known:
                 change = exchange.agent.local.next_change
-                if _hashed(await _seen_service(exchange, id_))["ContentHash"] != known:
+                if _with_content_hash(await _read_service_json(exchange, id_))["ContentHash"] != known:
                     break
-                await exchange.while_there(change.wait())
-    shown = _hashed(await _seen_service(exchange, id_))
+                await exchange.await_while_connected(change.wait())
+    shown = _with_content_hash(await _read_service_json(exchange, id_))
     return exchange.json(shown, (b"x-consul-contenthash", shown["ContentHash"].encode()))
 
 
-async def _seen_service(exchange: Exchange, id_: str) -> dict[str, Any]:
+async def _read_service_json(exchange: Exchange, id_: str) -> dict[str, Any]:
     one = exchange.agent.local.services.get(id_)
     if one is None:
         raise HttpError(404, f"unknown service ID: {id_}")
@@ -377,38 +379,38 @@ async def _seen_service(exchange: Exchange, id_: str) -> dict[str, Any]:
     return _service_json(exchange, one)
 
 
-def _hashed(shown: dict[str, Any]) -> dict[str, Any]:
+def _with_content_hash(shown: dict[str, Any]) -> dict[str, Any]:
     return {**shown, "ContentHash": content_hash(shown)}
 
 
-async def _maintain_service(exchange: Exchange) -> Response:
+async def _set_service_maintenance(exchange: Exchange) -> Response:
     id_ = parse_key(exchange.path)
     if not id_:
         raise HttpError(400, "Missing service ID")
-    enable = _enable(exchange)
+    enable = _parse_enable(exchange)
     if id_ not in exchange.agent.local.services:
-        raise _unknown("service", id_)
-    _require_service(exchange, await exchange.authority(), id_)
-    return await _maintain(
+        raise _unknown_id_error("service", id_)
+    _require_service_write(exchange, await exchange.authority(), id_)
+    return await _set_maintenance(
         exchange, maintenance.service_check(id_, exchange.parameters.get("reason", "")), enable
     )
 
 
-async def _maintain_node(exchange: Exchange) -> Response:
-    return await _maintain(
-        exchange, maintenance.node_check(exchange.parameters.get("reason", "")), _enable(exchange)
+async def _set_node_maintenance(exchange: Exchange) -> Response:
+    return await _set_maintenance(
+        exchange, maintenance.node_check(exchange.parameters.get("reason", "")), _parse_enable(exchange)
     )
 
 
-async def _maintain(exchange: Exchange, check: Probe, enable: bool) -> Response:
+async def _set_maintenance(exchange: Exchange, check: Probe, enable: bool) -> Response:
     if not enable:
         await exchange.agent.local.remove_check(check.id)
     elif check.id not in exchange.agent.local.checks:  # otherwise the first reason stays
-        await exchange.agent.local.add_check(check, exchange.given_token)
-    return await _done(exchange)
+        await exchange.agent.local.add_check(check, exchange.request_token)
+    return await _respond_after_sync(exchange)
 
 
-def _enable(exchange: Exchange) -> bool:
+def _parse_enable(exchange: Exchange) -> bool:
     given = exchange.parameters.get("enable")
     if given is None:
         raise HttpError(400, "Missing value for enable")
@@ -421,101 +423,103 @@ def _enable(exchange: Exchange) -> bool:
 
 
 async def _register_check(exchange: Exchange) -> Response:
-    given = await body.read(exchange, GivenCheck)
+    given = await body.read(exchange, CheckDefinition)
     if not given.name:
         raise HttpError(400, "Missing check name")
     known = exchange.agent.local
     scripts = exchange.agent.config.enable_script_checks
-    probe = given.probe(given.name, given.name, given.service_id, scripts=scripts)
+    probe = given.to_probe(given.name, given.name, given.service_id, scripts=scripts)
     if given.service_id and given.service_id not in known.services:
         raise HttpError(404, f'ServiceID "{given.service_id}" does not exist')
     authority = await exchange.authority()
     if probe.service_id:
-        _require_service(exchange, authority, probe.service_id)
+        _require_service_write(exchange, authority, probe.service_id)
     else:
         authority.require(WRITE, "node", exchange.agent.config.node_name)
-    _require_check(exchange, authority, probe.id)
-    await known.add_check(probe, given.token or exchange.given_token)
-    return await _done(exchange)
+    _require_check_write(exchange, authority, probe.id)
+    await known.add_check(probe, given.token or exchange.request_token)
+    return await _respond_after_sync(exchange)
 
 
 async def _deregister_check(exchange: Exchange) -> Response:
     id_ = parse_key(exchange.path)
-    _require_check(exchange, await exchange.authority(), id_)
+    _require_check_write(exchange, await exchange.authority(), id_)
     if not await exchange.agent.local.remove_check(id_):
-        raise _unknown("check", id_)
-    return await _done(exchange)
+        raise _unknown_id_error("check", id_)
+    return await _respond_after_sync(exchange)
 
 
-async def _checks(exchange: Exchange) -> Response:
+async def _list_checks(exchange: Exchange) -> Response:
     shown = {id_: catalog.check_json(one) for id_, one in exchange.agent.local.checks.items()}
-    wants, authority = exchange.wants(), await exchange.authority()
+    wants, authority = exchange.compile_filter(), await exchange.authority()
     left = {id_: one for id_, one in shown.items() if wants(one)}
-    seen = {id_: one for id_, one in left.items() if _may_see_check(authority, one)}
-    return exchange.json(seen, *exchange.hidden(len(left) - len(seen)))
+    seen = {id_: one for id_, one in left.items() if _can_read_check(authority, one)}
+    return exchange.json(seen, *exchange.filtered_header(len(left) - len(seen)))
 
 
-def _may_see_check(authority: Authority, check: Mapping[str, Any]) -> bool:
+def _can_read_check(authority: Authority, check: Mapping[str, Any]) -> bool:
     if check["ServiceName"]:
         return authority.may(READ, "service", check["ServiceName"])
     return authority.may(READ, "node", check["Node"])
 
 
-async def _pass(exchange: Exchange) -> Response:
-    return await _hear(exchange, PASSING, exchange.parameters.get("note", ""))
+async def _pass_check(exchange: Exchange) -> Response:
+    return await _set_ttl_status(exchange, PASSING, exchange.parameters.get("note", ""))
 
 
-async def _warn(exchange: Exchange) -> Response:
-    return await _hear(exchange, WARNING, exchange.parameters.get("note", ""))
+async def _warn_check(exchange: Exchange) -> Response:
+    return await _set_ttl_status(exchange, WARNING, exchange.parameters.get("note", ""))
 
 
-async def _fail(exchange: Exchange) -> Response:
-    return await _hear(exchange, CRITICAL, exchange.parameters.get("note", ""))
+async def _fail_check(exchange: Exchange) -> Response:
+    return await _set_ttl_status(exchange, CRITICAL, exchange.parameters.get("note", ""))
 
 
-async def _update(exchange: Exchange) -> Response:
-    given = await body.read(exchange, GivenUpdate)
+async def _update_check(exchange: Exchange) -> Response:
+    given = await body.read(exchange, CheckUpdateBody)
     if given.status not in (PASSING, WARNING, CRITICAL):
         raise HttpError(400, f"Invalid check status: '{given.status}'")
-    return await _hear(exchange, given.status, given.output)
+    return await _set_ttl_status(exchange, given.status, given.output)
 
 
-async def _hear(exchange: Exchange, status: str, output: str) -> Response:
+async def _set_ttl_status(exchange: Exchange, status: str, output: str) -> Response:
     id_ = parse_key(exchange.path)
     if id_ not in exchange.agent.local.checks:
-        raise _unknown("check", id_)
-    _require_check(exchange, await exchange.authority(), id_)
-    if not exchange.agent.local.hear(id_, status, output):
+        raise _unknown_id_error("check", id_)
+    _require_check_write(exchange, await exchange.authority(), id_)
+    if not exchange.agent.local.update_ttl_check(id_, status, output):
         raise HttpError(400, f'CheckID "{id_}" does not have associated TTL')
-    return await _done(exchange)
+    return await _respond_after_sync(exchange)
 
 
 # --- Local service health
 
 
-async def _health_by_id(exchange: Exchange) -> Response:
+async def _get_health_by_id(exchange: Exchange) -> Response:
     id_ = parse_key(exchange.path)
     one = exchange.agent.local.services.get(id_)
     if one is None:
         nothing = {"AggregatedStatus": CRITICAL, "Checks": None, "Service": None}
-        return _health_told(exchange, 404, f"ServiceId {id_} not found", nothing)
+        return _health_response(exchange, 404, f"ServiceId {id_} not found", nothing)
     (await exchange.authority()).require(READ, "service", one.name)
-    status, shown = _health(exchange, one)
-    return _health_told(exchange, SEVERITY[status], status, shown)
+    status, shown = _aggregate_health(exchange, one)
+    return _health_response(exchange, SEVERITY[status], status, shown)
 
 
-async def _health_by_name(exchange: Exchange) -> Response:
-    name = catalog.named(exchange, "service")
+async def _get_health_by_name(exchange: Exchange) -> Response:
+    name = catalog.name_in_path(exchange, "service")
     (await exchange.authority()).require(READ, "service", name)
-    found = [_health(exchange, one) for one in exchange.agent.local.services.values() if one.name == name]
+    found = [
+        _aggregate_health(exchange, one) for one in exchange.agent.local.services.values() if one.name == name
+    ]
     shown = [one for _, one in found]
     if not found:
-        return _health_told(exchange, 404, f"ServiceName {name} Not Found", shown)
+        return _health_response(exchange, 404, f"ServiceName {name} Not Found", shown)
     worst = max((status for status, _ in found), key=SEVERITY.__getitem__)
-    return _health_told(exchange, SEVERITY[worst], worst, shown)
+    return _health_response(exchange, SEVERITY[worst], worst, shown)
 
 
-def _health_told(exchange: Exchange, code: int, reason: str, shown: object) -> Response:
+def _health_response(exchange: Exchange, code: int, reason: str, shown: object) -> Response:
     """Build a health response: JSON, or just `reason` if text is requested. Load balancers use only the
     code."""
     accepted = any(name == b"accept" and value.startswith(b"text/plain") for name, value in exchange.headers)
@@ -525,7 +529,7 @@ def _health_told(exchange: Exchange, code: int, reason: str, shown: object) -> R
     return exchange.json(shown, why)._replace(status=code)
 
 
-def _health(exchange: Exchange, one: Service) -> tuple[str, dict[str, Any]]:
+def _aggregate_health(exchange: Exchange, one: Service) -> tuple[str, dict[str, Any]]:
     checks = [check for check in exchange.agent.local.checks.values() if check.service_id in ("", one.id)]
     status = max((check.status for check in checks), key=SEVERITY.__getitem__, default=PASSING)
     if any(check.id.startswith(maintenance.MAINTENANCE_IDS) for check in checks):
@@ -539,20 +543,20 @@ def _health(exchange: Exchange, one: Service) -> tuple[str, dict[str, Any]]:
 
 FEATURE = Feature(
     routes={
-        "/v1/agent/services": Route(("GET",), _services),
+        "/v1/agent/services": Route(("GET",), _list_services),
         "/v1/agent/service/register": Route(("PUT",), _register),
         "/v1/agent/service/deregister/": Route(("PUT",), _deregister),
-        "/v1/agent/service/maintenance/": Route(("PUT",), _maintain_service),
-        "/v1/agent/service/": Route(("GET",), _service),
-        "/v1/agent/maintenance": Route(("PUT",), _maintain_node),
-        "/v1/agent/checks": Route(("GET",), _checks),
+        "/v1/agent/service/maintenance/": Route(("PUT",), _set_service_maintenance),
+        "/v1/agent/service/": Route(("GET",), _get_service),
+        "/v1/agent/maintenance": Route(("PUT",), _set_node_maintenance),
+        "/v1/agent/checks": Route(("GET",), _list_checks),
         "/v1/agent/check/register": Route(("PUT",), _register_check),
         "/v1/agent/check/deregister/": Route(("PUT",), _deregister_check),
-        "/v1/agent/check/pass/": Route(("PUT",), _pass),
-        "/v1/agent/check/warn/": Route(("PUT",), _warn),
-        "/v1/agent/check/fail/": Route(("PUT",), _fail),
-        "/v1/agent/check/update/": Route(("PUT",), _update),
-        "/v1/agent/health/service/id/": Route(("GET",), _health_by_id),
-        "/v1/agent/health/service/name/": Route(("GET",), _health_by_name),
+        "/v1/agent/check/pass/": Route(("PUT",), _pass_check),
+        "/v1/agent/check/warn/": Route(("PUT",), _warn_check),
+        "/v1/agent/check/fail/": Route(("PUT",), _fail_check),
+        "/v1/agent/check/update/": Route(("PUT",), _update_check),
+        "/v1/agent/health/service/id/": Route(("GET",), _get_health_by_id),
+        "/v1/agent/health/service/name/": Route(("GET",), _get_health_by_name),
     }
 )

@@ -26,7 +26,7 @@ from splitbrain.impl.features import catalog
 from splitbrain.impl.features.feature import Feature, Leader, apply_all
 from splitbrain.impl.formats.durations import DURATION_NS_MAX, format_duration, parse_duration
 from splitbrain.impl.http import body
-from splitbrain.impl.http.exchange import Exchange, Route, worth
+from splitbrain.impl.http.exchange import Exchange, Route, query_headers
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import Order, RequestFailed, Standing
@@ -42,7 +42,7 @@ LOCK_DELAY_NS = 15 * SECOND_NS
 LOCK_DELAY_NS_MAX = 60 * SECOND_NS
 ENDING = -1
 """A marker in place of a session's renewal time: the session is being destroyed and cannot be renewed."""
-LOOK_NS = SECOND_NS // 4
+POLL_NS = SECOND_NS // 4
 """How often the leader looks for expired sessions and lock delays."""
 
 Behavior = Literal["release", "delete"]
@@ -79,38 +79,38 @@ OF_NODES = Schema("sessions-of-nodes", catalog.Named, attrgetter("key"), watched
 """The index of session ids by node."""
 DELAYED = Schema("lock-delays", Delayed, attrgetter("key"), watched=False)
 
-ENDED: list[Callable[[Store, int, Session], list[str]]] = []
+INVALIDATED_HOOKS: list[Callable[[Store, int, Session], list[str]]] = []
 """Hooks that get each invalidated session, within the same log entry. They return the keys that it held."""
 
 
-def of_node(store: Store, node: str) -> list[Session]:
+def sessions_of_node(store: Store, node: str) -> list[Session]:
     ids = (row.name for row in store[OF_NODES].under(f"{node.lower()}\0"))
     return [one for id_ in ids if (one := store[SESSIONS].get(id_)) is not None]
 
 
-def end(store: Store, index: int, session: Session) -> None:
+def invalidate(store: Store, index: int, session: Session) -> None:
     store[SESSIONS].remove(index, session.id)
     store[OF_NODES].remove(index, f"{session.node.lower()}\0{session.id}")
-    for follow in ENDED:
+    for follow in INVALIDATED_HOOKS:
         for key in follow(store, index, session):
             if session.lock_delay_ns:
                 delay_ns = min(session.lock_delay_ns, LOCK_DELAY_NS_MAX)
                 store[DELAYED].put(index, Delayed(key, delay_ns, index))
 
 
-def _end_with_check(store: Store, index: int, node: str, check: str) -> None:
-    for session in of_node(store, node):
+def _invalidate_for_check(store: Store, index: int, node: str, check: str) -> None:
+    for session in sessions_of_node(store, node):
         if check in (*session.node_checks, *session.service_checks):
-            end(store, index, session)
+            invalidate(store, index, session)
 
 
-def _end_with_node(store: Store, index: int, node: str) -> None:
-    for session in of_node(store, node):
-        end(store, index, session)
+def _invalidate_for_node(store: Store, index: int, node: str) -> None:
+    for session in sessions_of_node(store, node):
+        invalidate(store, index, session)
 
 
-catalog.FALLEN.append(_end_with_check)
-catalog.REMOVED.append(_end_with_node)
+catalog.CHECK_FAILED_HOOKS.append(_invalidate_for_check)
+catalog.NODE_REMOVED_HOOKS.append(_invalidate_for_node)
 
 
 class Create(Command[str], frozen=True, tag="create-session"):
@@ -123,7 +123,7 @@ class Create(Command[str], frozen=True, tag="create-session"):
         if store[catalog.NODES].get(session.node.lower()) is None:
             return "Missing node registration"
         for id_ in (*session.node_checks, *session.service_checks):
-            check = catalog.check(store, session.node, id_)
+            check = catalog.get_check(store, session.node, id_)
             if check is None:
                 return f"Missing check '{id_}' registration"
             if check.status == catalog.CRITICAL:
@@ -141,7 +141,7 @@ class Destroy(Command[bool], frozen=True, tag="destroy-session"):
     def apply(self, store: Store, index: int) -> bool:
         session = store[SESSIONS].get(self.id)
         if session is not None:
-            end(store, index, session)
+            invalidate(store, index, session)
         return True
 
 
@@ -196,7 +196,7 @@ class List(Query[list[Session]], frozen=True, tag="Session.List"):
 # --- Leader duties
 
 
-async def end_expired(leader: Leader) -> None:
+async def expire_sessions(leader: Leader) -> None:
     """Keep destroying the sessions whose TTL has expired."""
     signs = leader.signs
     signs.clear()
@@ -212,12 +212,12 @@ async def end_expired(leader: Leader) -> None:
             ]
             signs |= dict.fromkeys((one.id for one in over), ENDING)
             await apply_all(leader, [Destroy(one.id) for one in over])
-            await leader.clock.sleep(LOOK_NS)
+            await leader.clock.sleep(POLL_NS)
     finally:
         signs.clear()
 
 
-async def allow_locks(leader: Leader) -> None:
+async def expire_lock_delays(leader: Leader) -> None:
     """Keep removing the lock delays that have elapsed."""
     began_ns: dict[Delayed, int] = {}
     while True:
@@ -226,18 +226,18 @@ async def allow_locks(leader: Leader) -> None:
         over = tuple(delay for delay, at_ns in began_ns.items() if now_ns - at_ns >= delay.delay_ns)
         if over:
             await leader.apply(Allow(over))
-        await leader.clock.sleep(LOOK_NS)
+        await leader.clock.sleep(POLL_NS)
 
 
 # --- HTTP
 
 
-class GivenServiceCheck(msgspec.Struct, frozen=True, rename="pascal"):
+class ServiceCheckBody(msgspec.Struct, frozen=True, rename="pascal"):
     id: str = ""
     namespace: str = ""
 
 
-class GivenSession(msgspec.Struct, frozen=True, rename="pascal"):
+class SessionBody(msgspec.Struct, frozen=True, rename="pascal"):
     id: str = ""
     name: str = ""
     node: str = ""
@@ -245,14 +245,14 @@ class GivenSession(msgspec.Struct, frozen=True, rename="pascal"):
     behavior: str = "release"
     ttl: str = ""
     node_checks: tuple[str, ...] | None = None
-    service_checks: tuple[GivenServiceCheck, ...] = ()
+    service_checks: tuple[ServiceCheckBody, ...] = ()
     checks: tuple[str, ...] | None = None
     namespace: str = ""
     partition: str = ""
     create_index: int = 0
     modify_index: int = 0
 
-    def session(self, id_: str, node: str, ttl_ns_min: int) -> Session:
+    def to_session(self, id_: str, node: str, ttl_ns_min: int) -> Session:
         """Convert the body to a `Session`, with `node` as the default node. Raises HttpError or
         RequestFailed."""
         if self.behavior not in ("", "release", "delete"):
@@ -313,8 +313,8 @@ def session_json(one: Session) -> dict[str, Any]:
 
 async def _create(exchange: Exchange) -> Response:
     config = exchange.agent.config
-    given = await body.read(exchange, GivenSession, optional=True)
-    session = given.session(exchange.agent.new_id(), config.node_name, config.session_ttl_ns_min)
+    given = await body.read(exchange, SessionBody, optional=True)
+    session = given.to_session(exchange.agent.new_id(), config.node_name, config.session_ttl_ns_min)
     failure = await exchange.apply(Create(session))
     if failure:
         raise RequestFailed(f"apply failed: {failure}")
@@ -322,33 +322,33 @@ async def _create(exchange: Exchange) -> Response:
 
 
 async def _destroy(exchange: Exchange) -> Response:
-    return exchange.json(await exchange.apply(Destroy(_id(exchange))))
+    return exchange.json(await exchange.apply(Destroy(_id_in_path(exchange))))
 
 
 async def _renew(exchange: Exchange) -> Response:
-    id_ = _id(exchange)
-    session = (await exchange.ask(Renew(id_), at_once=True)).result
+    id_ = _id_in_path(exchange)
+    session = (await exchange.request(Renew(id_), at_once=True)).result
     if session is None:
         raise HttpError(404, f"Session id '{id_}' not found")
     return exchange.json([session_json(session)])
 
 
-async def _info(exchange: Exchange) -> Response:
-    reply = await exchange.ask(Get(_id(exchange)))
-    return exchange.json([] if reply.result is None else [session_json(reply.result)], *worth(reply))
+async def _get_info(exchange: Exchange) -> Response:
+    reply = await exchange.request(Get(_id_in_path(exchange)))
+    return exchange.json([] if reply.result is None else [session_json(reply.result)], *query_headers(reply))
 
 
 async def _list(exchange: Exchange) -> Response:
-    reply = await exchange.ask(List())
-    return await exchange.json_list(reply.result, session_json, *worth(reply))
+    reply = await exchange.request(List())
+    return await exchange.json_list(reply.result, session_json, *query_headers(reply))
 
 
-async def _of_node(exchange: Exchange) -> Response:
-    reply = await exchange.ask(List(catalog.named(exchange, "node")))
-    return await exchange.json_list(reply.result, session_json, *worth(reply))
+async def _list_for_node(exchange: Exchange) -> Response:
+    reply = await exchange.request(List(catalog.name_in_path(exchange, "node")))
+    return await exchange.json_list(reply.result, session_json, *query_headers(reply))
 
 
-def _id(exchange: Exchange) -> str:
+def _id_in_path(exchange: Exchange) -> str:
     """Return the session id in the request's path. Raises HttpError 400 if it is missing."""
     id_ = parse_key(exchange.path)
     if not id_:
@@ -364,9 +364,9 @@ FEATURE = Feature(
         "/v1/session/create": Route(("PUT",), _create),
         "/v1/session/destroy/": Route(("PUT",), _destroy),
         "/v1/session/renew/": Route(("PUT",), _renew),
-        "/v1/session/info/": Route(("GET",), _info),
+        "/v1/session/info/": Route(("GET",), _get_info),
         "/v1/session/list": Route(("GET",), _list),
-        "/v1/session/node/": Route(("GET",), _of_node),
+        "/v1/session/node/": Route(("GET",), _list_for_node),
     },
-    duties=(end_expired, allow_locks),
+    duties=(expire_sessions, expire_lock_delays),
 )

@@ -35,9 +35,9 @@ from sortedcontainers import SortedDict
 from splitbrain.impl.features import catalog, cluster, kv, sessions
 from splitbrain.impl.features.catalog.rows import GONE, VERSIONS, Version
 from splitbrain.impl.features.feature import Feature, Leader
-from splitbrain.impl.features.integrity import contradiction
+from splitbrain.impl.features.integrity import find_inconsistency
 from splitbrain.impl.formats.snapshot_archive import BrokenArchive, Meta, pack, unpack
-from splitbrain.impl.http.exchange import Exchange, Route, worth
+from splitbrain.impl.http.exchange import Exchange, Route, query_headers
 from splitbrain.impl.http.response import Response
 from splitbrain.impl.requests import Inquiry, Order, Reply, RequestFailed, Standing
 from splitbrain.impl.state import Command, GarbledSnapshot, LongCommand, Schema, Store
@@ -54,7 +54,7 @@ PARTS_AT_ONCE = 4
 
 ABANDONED_NS = 600 * SECOND_NS
 """How long staged parts are kept without progress before their restore counts as abandoned."""
-LOOK_NS = 60 * SECOND_NS
+POLL_NS = 60 * SECOND_NS
 
 ROWS_AT_ONCE = 8192
 """How many rows are scanned before yielding to the event loop. They take about a millisecond."""
@@ -84,7 +84,7 @@ class Taken(msgspec.Struct, frozen=True):
     last_contact_ms: int
 
 
-async def _take(server: Standing) -> Taken:
+async def _take_snapshot(server: Standing) -> Taken:
     driver, core = server.driver, server.core
     view = driver.machine.view().without(PARTS)
     index = view.last_applied
@@ -101,7 +101,7 @@ class Take(Order[Taken], frozen=True, tag="Snapshot.Save"):
 
     async def answer(self, server: Standing) -> Taken:
         await server.driver.read_barrier()
-        return await _take(server)
+        return await _take_snapshot(server)
 
 
 class TakeStale(Inquiry[Taken], frozen=True, tag="Snapshot.SaveStale"):
@@ -110,7 +110,7 @@ class TakeStale(Inquiry[Taken], frozen=True, tag="Snapshot.SaveStale"):
     answer_bytes_max: ClassVar[int] = TAKEN_BYTES_MAX
 
     async def answer(self, server: Standing) -> Taken:
-        return await _take(server)
+        return await _take_snapshot(server)
 
 
 # --- Restoring a snapshot
@@ -144,7 +144,7 @@ class Discard(Command[bool], frozen=True, tag="discard-snapshot"):
 
 
 @dataclass(slots=True)
-class _Ready:
+class _PreparedState:
     """A decoded state that is ready to be swapped in."""
 
     index: int
@@ -163,13 +163,13 @@ class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
 
     def prepare(self, store: Store, index: int) -> Iterator[None]:
         schemas = [table.schema for table in store.tables if table.schema is not PARTS]
-        ready = _Ready(index, {schema.name: {} for schema in schemas}, {})
+        ready = _PreparedState(index, {schema.name: {} for schema in schemas}, {})
         parts = store[PARTS].under(f"{self.restore}/")
         if len(parts) != self.parts:
             ready.failure = "it took too long, and its parts are gone: restore it again"
         else:
             try:
-                yield from _read(schemas, b"".join([part.data for part in parts]), ready)
+                yield from _decode_state(schemas, b"".join([part.data for part in parts]), ready)
             except GarbledSnapshot as error:  # the agent that verified it runs another version
                 ready.failure = f"the servers cannot read it: {error}"
         pairs = store[kv.PAIRS].unsorted()
@@ -186,16 +186,16 @@ class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
         store[PARTS].remove_under(index, f"{self.restore}/")
         if ready.failure:
             return str(ready.failure)
-        held = _held(store)
-        here = cluster.cluster(store)
+        held = _locks_with_delay(store)
+        here = cluster.get_cluster(store)
         for table in store.tables:
             if table.schema is not PARTS:
                 store.outdated.append(table.exchange(ready.tables[table.schema.name], index))
-        there = cluster.cluster(store)
+        there = cluster.get_cluster(store)
         store[cluster.CLUSTER].put(index, msgspec.structs.replace(there, id=here.id))
         # Queries for nodes and services that the restore removed need a new index too.
         store[VERSIONS].put(index, Version(GONE, index))
-        _keep_locks_apart(store, index, held, ready.lock_indexes)
+        _preserve_lock_safety(store, index, held, ready.lock_indexes)
         store.replaced()
         return ""
 
@@ -206,7 +206,7 @@ def _refuse_too_deep(table: str, rows: Sequence[Any]) -> None:
         raise GarbledSnapshot(catalog.TOO_DEEP)
 
 
-def _read(schemas: Sequence[Schema[Any]], state: bytes, ready: _Ready) -> Iterator[None]:
+def _decode_state(schemas: Sequence[Schema[Any]], state: bytes, ready: _PreparedState) -> Iterator[None]:
     """Decode `state` into `ready` in steps, giving every row the restore's index. Raises GarbledSnapshot."""
     keys = {schema.name: schema.key for schema in schemas}
     stamps = {
@@ -219,14 +219,14 @@ def _read(schemas: Sequence[Schema[Any]], state: bytes, ready: _Ready) -> Iterat
             deque(map(force_setattr, chunk.rows, repeat(name), repeat(ready.index)), maxlen=0)
         ready.tables[chunk.table].update(zip(map(keys[chunk.table], chunk.rows), chunk.rows, strict=True))
         yield
-    if why := contradiction(ready.tables):
+    if why := find_inconsistency(ready.tables):
         raise GarbledSnapshot(why)
     for name, rows in ready.tables.items():
         yield
         ready.tables[name] = SortedDict(rows)
 
 
-def _held(store: Store) -> list[tuple[kv.Lock, int]]:
+def _locks_with_delay(store: Store) -> list[tuple[kv.Lock, int]]:
     """Return the current locks whose sessions have a lock delay, each with that delay."""
     found = []
     for lock in store[kv.LOCKS]:
@@ -236,7 +236,7 @@ def _held(store: Store) -> list[tuple[kv.Lock, int]]:
     return found
 
 
-def _keep_locks_apart(
+def _preserve_lock_safety(
     store: Store, index: int, held: Sequence[tuple[kv.Lock, int]], lock_indexes: dict[str, int]
 ) -> None:
     for lock, delay_ns in held:
@@ -250,7 +250,7 @@ def _keep_locks_apart(
             store[kv.PAIRS].put(index, msgspec.structs.replace(pair, lock_index=lock_index))
 
 
-async def forget_abandoned(leader: Leader) -> None:
+async def discard_abandoned_parts(leader: Leader) -> None:
     """Keep discarding the staged parts of restores that were never finished. This is a leader duty."""
     since_ns: dict[tuple[str, int], int] = {}
     while True:
@@ -262,7 +262,7 @@ async def forget_abandoned(leader: Leader) -> None:
         for (restore, _), at_ns in since_ns.items():
             if now_ns - at_ns >= ABANDONED_NS:
                 await leader.apply(Discard(restore))
-        await leader.clock.sleep(LOOK_NS)
+        await leader.clock.sleep(POLL_NS)
 
 
 # --- HTTP
@@ -270,14 +270,14 @@ async def forget_abandoned(leader: Leader) -> None:
 
 async def _save(exchange: Exchange) -> Response:
     stale = "stale" in exchange.parameters
-    taken = (await exchange.ask(TakeStale() if stale else Take(), at_once=True)).result
-    headers = worth(Reply(taken, taken.index, True, taken.last_contact_ms))
+    taken = (await exchange.request(TakeStale() if stale else Take(), at_once=True)).result
+    headers = query_headers(Reply(taken, taken.index, True, taken.last_contact_ms))
     return Response(200, ((b"content-type", b"application/x-gzip"), *headers), taken.archive)
 
 
 async def _restore(exchange: Exchange) -> Response:
     # Check first, because a small archive may unpack to a huge state.
-    await exchange.ask(Expect(), at_once=True)
+    await exchange.request(Expect(), at_once=True)
     agent = exchange.agent
     await restore(await exchange.body(ARCHIVE_BYTES_MAX), agent.tables, agent.new_id(), exchange.apply)
     return Response(200)
@@ -318,5 +318,5 @@ FEATURE = Feature(
     queries=(Take, TakeStale, Expect),
     commands=(Stage, Discard, Restore),
     routes={"/v1/snapshot": Route(("GET", "PUT"), _handle)},
-    duties=(forget_abandoned,),
+    duties=(discard_abandoned_parts,),
 )

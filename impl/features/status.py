@@ -28,15 +28,18 @@ class Peers(Inquiry[list[str]], frozen=True, tag="Status.Peers"):
         return [peer.address for peer in server.core.configuration.servers]
 
 
-async def _leader(exchange: Exchange) -> Response:
-    return exchange.json((await exchange.ask(Leader())).result)
+async def _get_leader(exchange: Exchange) -> Response:
+    return exchange.json((await exchange.request(Leader())).result)
 
 
-async def _peers(exchange: Exchange) -> Response:
-    return exchange.json((await exchange.ask(Peers())).result)
+async def _list_peers(exchange: Exchange) -> Response:
+    return exchange.json((await exchange.request(Peers())).result)
 
 
 FEATURE = Feature(
     queries=(Leader, Peers),
-    routes={"/v1/status/leader": Route(("GET",), _leader), "/v1/status/peers": Route(("GET",), _peers)},
+    routes={
+        "/v1/status/leader": Route(("GET",), _get_leader),
+        "/v1/status/peers": Route(("GET",), _list_peers),
+    },
 )

@@ -44,7 +44,7 @@ from splitbrain.impl.features import catalog, kv, sessions
 from splitbrain.impl.features.catalog import Check, Node, Service
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.http import body
-from splitbrain.impl.http.exchange import Exchange, Route, freshness
+from splitbrain.impl.http.exchange import Exchange, Route, freshness_headers
 from splitbrain.impl.http.parameters import UNSIGNED_MAX
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.state import Command, Query, Store, Unsigned
@@ -127,18 +127,18 @@ class Read(Query[Outcome], frozen=True, tag="Txn.Read"):
     operations: Operations
 
     def __post_init__(self) -> None:
-        if not only_reads(self.operations):
+        if not is_read_only(self.operations):
             raise ValueError("what changes something needs a place in the log")
 
     def answer(self, store: Store) -> tuple[int, Outcome]:
         return store[kv.PAIRS].index, run(store, 0, self.operations)
 
 
-class _Fails(Exception):
+class _OperationFailed(Exception):
     """A failure of one operation, which fails its transaction."""
 
 
-def only_reads(operations: Sequence[Operation]) -> bool:
+def is_read_only(operations: Sequence[Operation]) -> bool:
     """Return whether no operation has a verb that can change the state."""
     return not any(operation.verb in CHANGES for operation in operations)
 
@@ -151,36 +151,38 @@ def run(store: Store, index: int, operations: Sequence[Operation]) -> Outcome:
     for number, operation in enumerate(operations):
         try:
             if operation.node or operation.service or operation.check:
-                rows += _operate_on_catalog(store, index, operation, len(pairs))
+                rows += _run_catalog_operation(store, index, operation, len(pairs))
             else:
-                pairs += _operate(store, index, operation)
-        except (_Fails, catalog.Impossible) as failure:
+                pairs += _run_kv_operation(store, index, operation)
+        except (_OperationFailed, catalog.InvalidChange) as failure:
             failures.append(Failed(number, str(failure)))
     return Outcome((), tuple(failures)) if failures else Outcome(tuple(pairs), (), tuple(rows))
 
 
-def _operate(store: Store, index: int, operation: Operation) -> Sequence[kv.Pair]:
+def _run_kv_operation(store: Store, index: int, operation: Operation) -> Sequence[kv.Pair]:
     key, expected = operation.key, operation.index
     if operation.verb == "set":  # fast path: most are sets, and a restart may replay 100,000
-        return _blanked(kv.put(store, index, key, operation.value, operation.flags))
+        return _without_value(kv.put(store, index, key, operation.value, operation.flags))
     pair = store[kv.PAIRS].get(key)
     match operation.verb:
         case "cas":
             change = kv.CompareAndSet(key, operation.value, expected, operation.flags)
             if not change.apply(store, index):
-                raise _Fails(f"failed to set key {_quoted(key)}, index is stale")
-            return _blanked(kv.get(store, key)[1])
+                raise _OperationFailed(f"failed to set key {_quote(key)}, index is stale")
+            return _without_value(kv.get(store, key)[1])
         case "lock":
             if store[sessions.DELAYED].get(key) is not None:
-                raise _Fails(f"failed to lock key {_quoted(key)} due to lock delay")
-            _lock(store, index, operation, kv.Acquire, "lock is already held")
-            return _blanked(kv.get(store, key)[1])
+                raise _OperationFailed(f"failed to lock key {_quote(key)} due to lock delay")
+            _acquire_or_release(store, index, operation, kv.Acquire, "lock is already held")
+            return _without_value(kv.get(store, key)[1])
         case "unlock":
-            _lock(store, index, operation, kv.Release, "lock isn't held, or is held by another session")
-            return _blanked(kv.get(store, key)[1])
+            _acquire_or_release(
+                store, index, operation, kv.Release, "lock isn't held, or is held by another session"
+            )
+            return _without_value(kv.get(store, key)[1])
         case "get":
             if pair is None:
-                raise _Fails(f"key {_quoted(key)} doesn't exist")
+                raise _OperationFailed(f"key {_quote(key)} doesn't exist")
             return (pair,)
         case "get-or-empty":
             absent = kv.Pair(key, b"", operation.flags, 0, expected, 0, operation.session or None)
@@ -189,59 +191,59 @@ def _operate(store: Store, index: int, operation: Operation) -> Sequence[kv.Pair
             return kv.get_tree(store, key)[1]
         case "check-index":
             if pair is None:
-                raise _Fails(f"failed to check index, key {_quoted(key)} doesn't exist")
+                raise _OperationFailed(f"failed to check index, key {_quote(key)} doesn't exist")
             if pair.modify_index != expected:
-                raise _Fails(
-                    f"failed index check for key {_quoted(key)}, "
+                raise _OperationFailed(
+                    f"failed index check for key {_quote(key)}, "
                     f"current modify index {pair.modify_index} != {expected}"
                 )
-            return _blanked(pair)
+            return _without_value(pair)
         case "check-session":
             if pair is None:
-                raise _Fails(f"failed to check session, key {_quoted(key)} doesn't exist")
+                raise _OperationFailed(f"failed to check session, key {_quote(key)} doesn't exist")
             if (pair.session or "") != operation.session:
-                raise _Fails(
-                    f"failed session check for key {_quoted(key)}, "
-                    f"current session {_quoted(pair.session or '')} != {_quoted(operation.session)}"
+                raise _OperationFailed(
+                    f"failed session check for key {_quote(key)}, "
+                    f"current session {_quote(pair.session or '')} != {_quote(operation.session)}"
                 )
-            return _blanked(pair)
+            return _without_value(pair)
         case "check-not-exists":
             if pair is not None:
-                raise _Fails(f"key {_quoted(key)} exists")
+                raise _OperationFailed(f"key {_quote(key)} exists")
         case "delete":
             kv.Delete(key).apply(store, index)
         case "delete-cas":
             if not kv.CompareAndDelete(key, expected).apply(store, index):
-                raise _Fails(f"failed to delete key {_quoted(key)}, index is stale")
+                raise _OperationFailed(f"failed to delete key {_quote(key)}, index is stale")
         case "delete-tree":
             kv.DeleteTree(key).apply(store, index)
         case _:
-            raise _Fails(f"unknown KV verb {_quoted(operation.verb)}")
+            raise _OperationFailed(f"unknown KV verb {_quote(operation.verb)}")
     return ()
 
 
-def _lock(
+def _acquire_or_release(
     store: Store, index: int, operation: Operation, change: type[kv.Acquire | kv.Release], why_not: str
 ) -> None:
     key = operation.key
     done = change(key, operation.value, operation.session, operation.flags).apply(store, index)
     if isinstance(done, str):
-        raise _Fails(done)
+        raise _OperationFailed(done)
     if not done:
-        raise _Fails(f"failed to {operation.verb} key {_quoted(key)}, {why_not}")
+        raise _OperationFailed(f"failed to {operation.verb} key {_quote(key)}, {why_not}")
 
 
-class _Rows(NamedTuple):
+class _RowAccessors(NamedTuple):
     """The functions that access one kind of catalog row."""
 
     get: Callable[[Store, Any], Any]
     put: Callable[[Store, int, Any], None]
     remove: Callable[[Store, int, Any], None]
-    named: Callable[[Any], str]
+    describe: Callable[[Any], str]
     """Describes a row for error messages."""
 
 
-def _node(store: Store, wanted: Node) -> Node | None:
+def _get_node(store: Store, wanted: Node) -> Node | None:
     """Look up a node by its id if one is given, and otherwise by name."""
     by_id = store[catalog.NODE_IDS].get(wanted.id) if wanted.id else None
     name = wanted.name.lower() if not wanted.id else "" if by_id is None else by_id.name
@@ -249,29 +251,30 @@ def _node(store: Store, wanted: Node) -> Node | None:
 
 
 _ROWS = {
-    "node": _Rows(
-        _node,
+    "node": _RowAccessors(
+        _get_node,
         catalog.put_node,
         lambda store, index, one: catalog.remove_node(store, index, one.name),
-        lambda one: f"node {_quoted(one.name)}",
+        lambda one: f"node {_quote(one.name)}",
     ),
-    "service": _Rows(
-        lambda store, one: catalog.service(store, one.node, one.id),
+    "service": _RowAccessors(
+        lambda store, one: catalog.get_service(store, one.node, one.id),
         catalog.put_service,
         lambda store, index, one: catalog.remove_service(store, index, one.node, one.id),
-        lambda one: f"service {_quoted(one.id)} on node {_quoted(one.node)}",
+        lambda one: f"service {_quote(one.id)} on node {_quote(one.node)}",
     ),
-    "check": _Rows(
-        lambda store, one: catalog.check(store, one.node, one.id),
+    "check": _RowAccessors(
+        lambda store, one: catalog.get_check(store, one.node, one.id),
         catalog.put_check,
         lambda store, index, one: catalog.remove_check(store, index, one.node, one.id),
-        lambda one: f"check {_quoted(one.id)} on node {_quoted(one.node)}",
+        lambda one: f"check {_quote(one.id)} on node {_quote(one.node)}",
     ),
 }
 
 
-def _operate_on_catalog(store: Store, index: int, operation: Operation, after: int) -> Sequence[Found]:
-    """Run one operation on a node, service or check, and return its results. Raises _Fails or Impossible."""
+def _run_catalog_operation(store: Store, index: int, operation: Operation, after: int) -> Sequence[Found]:
+    """Run one operation on a node, service or check, and return its results. Raises _OperationFailed or
+    Impossible."""
     given = {"node": operation.node, "service": operation.service, "check": operation.check}
     kind, wanted = next((kind, row) for kind, row in given.items() if row is not None)
     rows, verb = _ROWS[kind], operation.verb
@@ -279,13 +282,13 @@ def _operate_on_catalog(store: Store, index: int, operation: Operation, after: i
     by_name = kind == "node" and verb != "get"
     there: Any = store[catalog.NODES].get(wanted.name.lower()) if by_name else rows.get(store, wanted)
     if verb not in ("get", "set", "cas", "delete", "delete-cas"):
-        raise _Fails(f"unknown {kind.capitalize()} verb {_quoted(verb)}")
+        raise _OperationFailed(f"unknown {kind.capitalize()} verb {_quote(verb)}")
     if verb == "get" and there is None:
-        raise _Fails(f"{rows.named(wanted)} doesn't exist")
+        raise _OperationFailed(f"{rows.describe(wanted)} doesn't exist")
     if verb == "cas" and wanted.modify_index != (0 if there is None else there.modify_index):
-        raise _Fails(f"failed to set {rows.named(wanted)}, index is stale")
+        raise _OperationFailed(f"failed to set {rows.describe(wanted)}, index is stale")
     if verb == "delete-cas" and (there is None or wanted.modify_index != there.modify_index):
-        raise _Fails(f"failed to delete {rows.named(wanted)}, index is stale")
+        raise _OperationFailed(f"failed to delete {rows.describe(wanted)}, index is stale")
     if verb in ("delete", "delete-cas"):
         rows.remove(store, index, wanted)
         return ()
@@ -295,11 +298,11 @@ def _operate_on_catalog(store: Store, index: int, operation: Operation, after: i
     return (Found(after, **{kind: there}),)
 
 
-def _blanked(pair: kv.Pair | None) -> Sequence[kv.Pair]:
+def _without_value(pair: kv.Pair | None) -> Sequence[kv.Pair]:
     return () if pair is None else (msgspec.structs.replace(pair, value=b""),)
 
 
-def _quoted(text: str) -> str:
+def _quote(text: str) -> str:
     """Quote text as Go's %q does. For printable text, that equals its JSON encoding."""
     return msgspec.json.encode(text).decode()
 
@@ -322,35 +325,37 @@ class _KVOperation(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_
 
 class _NodeOperation(msgspec.Struct, frozen=True):
     verb: str = ""
-    node: catalog.GivenNode = catalog.GivenNode()
+    node: catalog.NodeBody = catalog.NodeBody()
 
-    def row(self) -> Node:
+    def to_row(self) -> Node:
         """Return the `Node` that the operation refers to. Raises Impossible if it is invalid."""
         given = self.node
-        row = Node(given.node, given.id.lower()) if self.verb == "get" else given.row()
+        row = Node(given.node, given.id.lower()) if self.verb == "get" else given.to_row()
         return msgspec.structs.replace(row, modify_index=given.modify_index)
 
 
 class _ServiceOperation(msgspec.Struct, frozen=True):
     verb: str = ""
     node: str = ""
-    service: catalog.GivenService = catalog.GivenService()
+    service: catalog.ServiceBody = catalog.ServiceBody()
 
-    def row(self) -> Service:
+    def to_row(self) -> Service:
         given = self.service
-        row = Service(self.node, given.id, given.service) if self.verb == "get" else given.on(self.node)
+        row = Service(self.node, given.id, given.service) if self.verb == "get" else given.to_row(self.node)
         return msgspec.structs.replace(row, modify_index=given.modify_index)
 
 
 class _CheckOperation(msgspec.Struct, frozen=True):
     verb: str = ""
-    check: catalog.GivenCheck = catalog.GivenCheck()
+    check: catalog.CheckBody = catalog.CheckBody()
 
-    def row(self) -> Check:
-        return msgspec.structs.replace(self.check.on(self.check.node), modify_index=self.check.modify_index)
+    def to_row(self) -> Check:
+        return msgspec.structs.replace(
+            self.check.to_row(self.check.node), modify_index=self.check.modify_index
+        )
 
 
-class _Item(msgspec.Struct, frozen=True):
+class _TxnItem(msgspec.Struct, frozen=True):
     """One element of a transaction's JSON array. Only the first field that is set is used."""
 
     kv: _KVOperation | None = None
@@ -359,29 +364,29 @@ class _Item(msgspec.Struct, frozen=True):
     check: _CheckOperation | None = None
 
 
-class _Items(msgspec.Struct, frozen=True):
-    items: tuple[_Item, ...] = ()
+class _TxnItems(msgspec.Struct, frozen=True):
+    items: tuple[_TxnItem, ...] = ()
 
 
-class _OnKey(msgspec.Struct, frozen=True, rename={"kv": "KV"}, forbid_unknown_fields=True):
+class _KVItem(msgspec.Struct, frozen=True, rename={"kv": "KV"}, forbid_unknown_fields=True):
     kv: _KVOperation
 
 
-_decode_usual = msgspec.json.Decoder(list[_OnKey]).decode
+_decode_usual = msgspec.json.Decoder(list[_KVItem]).decode
 """The fast path, twice as fast: only KV operations, with the usual spelling of field names."""
 
 
-class _Error(msgspec.Struct, frozen=True, rename="pascal"):
+class _ErrorJson(msgspec.Struct, frozen=True, rename="pascal"):
     op_index: int
     what: str
 
 
 async def _handle(exchange: Exchange) -> Response:
-    operations, failures = _operations(exchange, await _body(exchange))
+    operations, failures = _parse_operations(exchange, await _read_body(exchange))
     if failures:
-        return _answer(exchange, Outcome(failures=failures))
-    if only_reads(operations):
-        reply = await exchange.ask(Read(operations), at_once=True)
+        return _outcome_response(exchange, Outcome(failures=failures))
+    if is_read_only(operations):
+        reply = await exchange.request(Read(operations), at_once=True)
         about = {
             "Index": reply.index,
             "LastContact": reply.last_contact_ms,
@@ -391,12 +396,12 @@ async def _handle(exchange: Exchange) -> Response:
             "Backend": 0,
             "ResultsFilteredByACLs": reply.filtered,
         }
-        response = _answer(exchange, reply.result, about)
-        return response._replace(headers=(*response.headers, *freshness(reply)))
-    return _answer(exchange, await exchange.apply(Transaction(operations)))
+        response = _outcome_response(exchange, reply.result, about)
+        return response._replace(headers=(*response.headers, *freshness_headers(reply)))
+    return _outcome_response(exchange, await exchange.apply(Transaction(operations)))
 
 
-async def _body(exchange: Exchange) -> bytes:
+async def _read_body(exchange: Exchange) -> bytes:
     size_max = max(exchange.agent.config.txn_max_req_len, exchange.agent.config.kv_max_value_size)
     try:
         return await exchange.body(size_max)
@@ -404,9 +409,9 @@ async def _body(exchange: Exchange) -> bytes:
         raise HttpError(413, f"Request body too large, max size: {size_max} bytes") from None
 
 
-def _operations(exchange: Exchange, given: bytes) -> tuple[tuple[Operation, ...], tuple[Failed, ...]]:
+def _parse_operations(exchange: Exchange, given: bytes) -> tuple[tuple[Operation, ...], tuple[Failed, ...]]:
     """Parse a request body into operations, and the failures of those that are invalid. Raises HttpError."""
-    items = _items(given)
+    items = _decode_items(given)
     if len(items) > OPERATIONS_MAX:
         raise HttpError(413, f"Transaction contains too many operations ({len(items)} > {OPERATIONS_MAX})")
     operations: list[Operation] = []
@@ -414,53 +419,53 @@ def _operations(exchange: Exchange, given: bytes) -> tuple[tuple[Operation, ...]
     for item in items:
         try:
             if item.kv is not None:
-                operations.append(_operation(item.kv, exchange.agent.config.kv_max_value_size))
+                operations.append(_parse_kv_operation(item.kv, exchange.agent.config.kv_max_value_size))
                 if not item.kv.key and item.kv.verb not in WITHOUT_KEY:
                     failures.append(Failed(len(operations) - 1, "Must provide key"))
             elif item.node is not None:
-                operations.append(Operation(item.node.verb, "", node=item.node.row()))
+                operations.append(Operation(item.node.verb, "", node=item.node.to_row()))
             elif item.service is not None:
-                operations.append(Operation(item.service.verb, "", service=item.service.row()))
+                operations.append(Operation(item.service.verb, "", service=item.service.to_row()))
             elif item.check is not None:
-                operations.append(Operation(item.check.verb, "", check=item.check.row()))
-        except catalog.Impossible as error:
+                operations.append(Operation(item.check.verb, "", check=item.check.to_row()))
+        except catalog.InvalidChange as error:
             failures.append(Failed(len(operations), str(error)))
             operations.append(Operation("", ""))  # a placeholder keeps the numbering
     return tuple(operations), tuple(failures)
 
 
-def _items(given: bytes) -> Sequence[_Item]:
+def _decode_items(given: bytes) -> Sequence[_TxnItem]:
     """Decode a transaction's JSON array. Raises HttpError 400 if it is malformed."""
     try:
-        return [_Item(one.kv) for one in _decode_usual(given)]
+        return [_TxnItem(one.kv) for one in _decode_usual(given)]
     except (msgspec.MsgspecError, UnicodeDecodeError):
         pass  # fall back to the case-insensitive decoder
     try:
-        return body.decode(b'{"items":' + given + b"}", _Items).items
+        return body.decode(b'{"items":' + given + b"}", _TxnItems).items
     except ValueError as error:
-        raise _unparsable(error) from None
+        raise _parse_error(error) from None
 
 
-def _operation(given: _KVOperation, value_size_max: int) -> Operation:
+def _parse_kv_operation(given: _KVOperation, value_size_max: int) -> Operation:
     value = given.value or b""
     if len(value) > value_size_max:
-        key = _quoted(given.key)
+        key = _quote(given.key)
         raise HttpError(413, f"Value for key {key} is too large ({len(value)} > {value_size_max} bytes)")
     if max(given.flags, given.index) > UNSIGNED_MAX:
-        raise _unparsable(f"Flags and Index are at most {UNSIGNED_MAX}")
+        raise _parse_error(f"Flags and Index are at most {UNSIGNED_MAX}")
     return Operation(given.verb, given.key, value, given.flags, given.index, given.session)
 
 
-def _answer(
+def _outcome_response(
     exchange: Exchange, outcome: Outcome, about: Mapping[str, Any] = MappingProxyType({})
 ) -> Response:
     """Build the HTTP response for an outcome. `about` adds the query metadata of a read-only transaction."""
     if not outcome.failures:
-        results: list[dict[str, Any]] = [{"KV": kv.entry(pair)} for pair in outcome.pairs]
+        results: list[dict[str, Any]] = [{"KV": kv.to_entry(pair)} for pair in outcome.pairs]
         for found in reversed(outcome.rows):
             results.insert(found.after, _row_json(exchange, found))
         return exchange.json({"Results": results, "Errors": None, **about})
-    errors = [_Error(failed.operation, failed.what) for failed in outcome.failures]
+    errors = [_ErrorJson(failed.operation, failed.what) for failed in outcome.failures]
     return exchange.json({"Results": None, "Errors": errors, **about})._replace(status=409)
 
 
@@ -474,7 +479,7 @@ def _row_json(exchange: Exchange, found: Found) -> dict[str, Any]:
     return {"Check": {**catalog.check_json(found.check), "ServiceTags": tags}}
 
 
-def _unparsable(why: object) -> HttpError:
+def _parse_error(why: object) -> HttpError:
     return HttpError(400, f"Failed to parse body: {why}")
 
 

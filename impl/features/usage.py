@@ -10,9 +10,9 @@ import logging
 import msgspec
 
 from splitbrain.impl.features.catalog.members import SERVERS
-from splitbrain.impl.features.catalog.rows import ALL_SERVICES, SERVICES, version
+from splitbrain.impl.features.catalog.rows import ALL_SERVICES, SERVICES, get_version
 from splitbrain.impl.features.feature import Feature
-from splitbrain.impl.http.exchange import Exchange, Route, worth
+from splitbrain.impl.http.exchange import Exchange, Route, query_headers
 from splitbrain.impl.http.response import Response
 from splitbrain.impl.requests import Inquiry, Options, RequestFailed, Standing
 from splitbrain.impl.state import Query, Store
@@ -35,11 +35,11 @@ class Usage(msgspec.Struct, frozen=True, rename="pascal"):
 
 class Count(Query[Usage], frozen=True, tag="Operator.Usage"):
     def answer(self, store: Store) -> tuple[int, Usage]:
-        index = version(store, ALL_SERVICES)
-        return index, store.remembered.get("usage", index, lambda: usage(store))
+        index = get_version(store, ALL_SERVICES)
+        return index, store.remembered.get("usage", index, lambda: count_usage(store))
 
 
-def usage(store: Store) -> Usage:
+def count_usage(store: Store) -> Usage:
     names, ordinary, mesh = set(), 0, dict.fromkeys(MESH, 0)
     for one in store[SERVICES]:
         names.add(one.name.lower())
@@ -69,12 +69,12 @@ class CountAll(Inquiry[dict[str, Usage]], frozen=True, tag="Operator.GlobalUsage
         return found
 
 
-async def _usage(exchange: Exchange) -> Response:
-    reply = await exchange.ask(Count())
+async def _get_usage(exchange: Exchange) -> Response:
+    reply = await exchange.request(Count())
     found = {exchange.datacenter: reply.result}
     if "global" in exchange.parameters:
-        found |= (await exchange.ask(CountAll(Options(token=exchange.token)), at_once=True)).result
-    return exchange.json({"Usage": found}, *worth(reply))
+        found |= (await exchange.request(CountAll(Options(token=exchange.token)), at_once=True)).result
+    return exchange.json({"Usage": found}, *query_headers(reply))
 
 
-FEATURE = Feature(queries=(Count, CountAll), routes={"/v1/operator/usage": Route(("GET",), _usage)})
+FEATURE = Feature(queries=(Count, CountAll), routes={"/v1/operator/usage": Route(("GET",), _get_usage)})

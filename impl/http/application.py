@@ -84,7 +84,7 @@ class Application:
             )
         headers = [*self._always, *response.headers]
         if response.stream is not None:
-            await _stream(response.status, headers, response.stream, send)
+            await _send_stream(response.status, headers, response.stream, send)
             return
         length = sum(map(len, response.pieces)) if response.pieces else len(response.body)
         headers.append((b"content-length", b"%d" % length))
@@ -96,21 +96,21 @@ class Application:
     async def _respond(self, scope: MutableMapping[str, Any], path: bytes, receive: Any) -> Response:
         if self._blocked and unquote_to_bytes(path).startswith(self._blocked):
             raise HttpError(403, "Endpoint is blocked by agent configuration")
-        route, rest = self._find(path)
+        route, rest = self._find_route(path)
         scope["pattern"] = path[: len(path) - len(rest)]
         method = scope["method"]
         if method not in route.methods:
-            return _other_method(method, route)
-        enterprise.refuse(path, scope["query_string"], scope["headers"])
+            return _handle_unlisted_method(method, route)
+        enterprise.refuse_parameters(path, scope["query_string"], scope["headers"])
         client = (scope.get("client") or ("",))[0]
-        if self._writers and method not in ("GET", "HEAD") and not self._may_write(client):
+        if self._writers and method not in ("GET", "HEAD") and not self._can_write(client):
             raise HttpError(403, "Access is restricted")
         exchange = Exchange(
             self._agent, method, rest, scope["query_string"], scope["headers"], receive, client
         )
         return await route.handler(exchange)
 
-    def _find(self, path: bytes) -> tuple[Route, bytes]:
+    def _find_route(self, path: bytes) -> tuple[Route, bytes]:
         exact = self._exact.get(path)
         if exact is not None:
             return exact, b""
@@ -121,11 +121,11 @@ class Application:
             raise HttpError(404, "Invalid URL path: not a recognized HTTP API endpoint")
         raise HttpError(404, "404 page not found")
 
-    def _may_write(self, client: str) -> bool:
+    def _can_write(self, client: str) -> bool:
         return bool(client) and any(ipaddress.ip_address(client) in network for network in self._writers)
 
 
-async def _stream(
+async def _send_stream(
     status: int, headers: Sequence[tuple[bytes, bytes]], pieces: AsyncIterator[bytes], send: Send
 ) -> None:
     await send({"type": "http.response.start", "status": status, "headers": headers})
@@ -138,7 +138,7 @@ async def _stream(
     await send({"type": "http.response.body", "body": b""})
 
 
-def _other_method(method: str, route: Route) -> Response:
+def _handle_unlisted_method(method: str, route: Route) -> Response:
     allowed = (b"allow", ",".join(("OPTIONS", *route.methods)).encode())
     if method == "OPTIONS":
         return Response(200, (allowed,))

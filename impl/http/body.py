@@ -49,7 +49,7 @@ def decode(data: bytes, kind: type[Kind]) -> Kind:
 def convert(value: Any, kind: type[Kind]) -> Kind:
     """Convert a decoded JSON or HCL value to `kind`. Raises ValueError for any invalid input."""
     try:
-        made = msgspec.convert(_named(value, _type_info(kind)), kind)
+        made = msgspec.convert(_normalize_names(value, _type_info(kind)), kind)
         msgspec.msgpack.encode(made)  # RPC must be able to carry it: numbers are limited to 64 bits
     except (msgspec.MsgspecError, RecursionError, OverflowError) as error:
         raise ValueError(str(error)) from error
@@ -61,34 +61,34 @@ _type_info = cache(inspect.type_info)
 
 
 @cache
-def _fields(kind: type[msgspec.Struct]) -> Mapping[str, tuple[str, inspect.Type]]:
+def _fields_by_lower_name(kind: type[msgspec.Struct]) -> Mapping[str, tuple[str, inspect.Type]]:
     """Return a struct's encoded field names and types, keyed by the name in lower case."""
     info = _type_info(kind)
     assert isinstance(info, inspect.StructType)
     return {field.encode_name.lower(): (field.encode_name, field.type) for field in info.fields}
 
 
-def _named(value: Any, kind: inspect.Type) -> Any:
+def _normalize_names(value: Any, kind: inspect.Type) -> Any:
     """Return `value` with its field names spelled as in the struct `kind`, and with null fields removed."""
     match kind, value:
         case inspect.StructType(), dict():
             named = {}
             for name, one in value.items():
-                field = _fields(kind.cls).get(name.lower().replace("_", ""))
+                field = _fields_by_lower_name(kind.cls).get(name.lower().replace("_", ""))
                 if field is None:
                     raise ValueError(f"json: unknown field {msgspec.json.encode(name).decode()}")
                 if one is not None:
-                    named[field[0]] = _named(one, field[1])
+                    named[field[0]] = _normalize_names(one, field[1])
             return named
         case ((inspect.ListType() | inspect.VarTupleType()), list()):
-            return [_named(one, kind.item_type) for one in value]
+            return [_normalize_names(one, kind.item_type) for one in value]
         case inspect.DictType(), dict():
-            return {name: _named(one, kind.value_type) for name, one in value.items()}
+            return {name: _normalize_names(one, kind.value_type) for name, one in value.items()}
         case inspect.UnionType(), _:
             structs = [
                 one for one in kind.types if isinstance(one, inspect.StructType | inspect.VarTupleType)
             ]
-            return _named(value, structs[0]) if structs else value
+            return _normalize_names(value, structs[0]) if structs else value
         case inspect.AnyType(), _:
             _check_depth(value, DEPTH_MAX)
     return value

@@ -14,29 +14,29 @@ from collections.abc import Iterable
 from splitbrain.impl.http.parameters import parse_parameters
 from splitbrain.impl.http.response import Header, HttpError
 
-_CHOOSING = (
+_NAMESPACED_PATHS = (
     *(b"/v1/kv/", b"/v1/session/", b"/v1/health/", b"/v1/catalog/", b"/v1/config", b"/v1/connect/"),
     *(b"/v1/agent/service", b"/v1/agent/check", b"/v1/agent/health/", b"/v1/operator/usage"),
     b"/v1/coordinate/update",
 )
-_OF_PARTITIONS = (
+_PARTITION_ONLY_PATHS = (
     *(b"/v1/agent/members", b"/v1/agent/force-leave/", b"/v1/agent/join/"),
     *(b"/v1/catalog/nodes", b"/v1/coordinate/node"),
 )
 """The endpoints that take a partition but no namespace."""
-_OF_NEITHER = (b"/v1/catalog/datacenters",)
+_EXEMPT_PATHS = (b"/v1/catalog/datacenters",)
 
 _NAMES = {b"x-consul-namespace", b"x-consul-partition"}
 
 
-def refuse(path: bytes, query: bytes, headers: Iterable[Header]) -> None:
+def refuse_parameters(path: bytes, query: bytes, headers: Iterable[Header]) -> None:
     """Raise HttpError 400 if the request selects a namespace or partition that its endpoint would use."""
     named = {name for name, value in headers if name in _NAMES and value}
     if not named and b"ns=" not in query and b"partition=" not in query:
         return
     parameters = parse_parameters(query)
-    by_partition = path.startswith(_OF_PARTITIONS)
-    if path.startswith(_OF_NEITHER) or not (by_partition or path.startswith(_CHOOSING)):
+    by_partition = path.startswith(_PARTITION_ONLY_PATHS)
+    if path.startswith(_EXEMPT_PATHS) or not (by_partition or path.startswith(_NAMESPACED_PATHS)):
         return
     for kind, header, parameter in (
         ("Namespaces", "X-Consul-Namespace", "ns"),

@@ -16,7 +16,7 @@ import msgspec
 
 from splitbrain.impl.acl.authority import Authority
 from splitbrain.impl.http.backend import Agent
-from splitbrain.impl.http.filter import wanted
+from splitbrain.impl.http.filter import compile_expression
 from splitbrain.impl.http.parameters import Parameters, parse_options, parse_parameters
 from splitbrain.impl.http.response import JSON, ClientGone, Header, HttpError, Response
 from splitbrain.impl.requests import Inquiry, Options, Order, Reply
@@ -34,7 +34,7 @@ FILTERED_AT_A_TIME = 20
 
 LEADER_KNOWN: Header = (b"x-consul-knownleader", b"true")
 LEADER_UNKNOWN: Header = (b"x-consul-knownleader", b"false")
-JUST_HEARD: Header = (b"x-consul-lastcontact", b"0")
+ZERO_LAST_CONTACT: Header = (b"x-consul-lastcontact", b"0")
 TOKEN_HEADERS = frozenset((b"x-consul-token", b"authorization"))
 FILTERED: Header = (b"x-consul-results-filtered-by-acls", b"true")
 
@@ -65,16 +65,16 @@ class Exchange(NamedTuple):
         return self.parameters.get("dc", "") or self.agent.config.datacenter
 
     @property
-    def given_token(self) -> str:
+    def request_token(self) -> str:
         """The ACL token in the request; empty if there is none."""
         if b"token=" in self.query and (given := self.parameters.get("token")):
             return given
-        return _token_in(self.headers)
+        return _token_from_headers(self.headers)
 
     @property
     def token(self) -> str:
         """The effective ACL token: the request's, or else the agent's default token."""
-        return self.given_token or self.agent.tokens.default
+        return self.request_token or self.agent.tokens.default
 
     @property
     def options(self) -> Options:
@@ -93,11 +93,11 @@ class Exchange(NamedTuple):
         """Return the permissions of the request's token. Raises RequestFailed."""
         return await self.agent.authority(self.token)
 
-    def hidden(self, count: int) -> tuple[Header, ...]:
+    def filtered_header(self, count: int) -> tuple[Header, ...]:
         """Return the header that reports ACL filtering, if `count` items were hidden and there is a token."""
         return (FILTERED,) if count and self.token else ()
 
-    def values(self, name: str) -> list[str]:
+    def parameter_values(self, name: str) -> list[str]:
         """Return all values of a repeatable query parameter. Raises HttpError 400."""
         if name not in self.parameters:
             return []
@@ -105,7 +105,7 @@ class Exchange(NamedTuple):
 
     # --- Requests to the cluster
 
-    async def ask(
+    async def request(
         self, request: Query[Result] | Inquiry[Result] | Order[Result], *, at_once: bool = False
     ) -> Reply[Result]:
         """Send a request to the cluster with this HTTP request's options, and return the reply.
@@ -121,12 +121,12 @@ class Exchange(NamedTuple):
         limits = self.agent.config.http
         wait_ns = min(options.wait_ns or limits.default_wait_ns, limits.wait_ns_max)
         options = msgspec.structs.replace(options, wait_ns=wait_ns)
-        return await self.while_there(self.agent.request(request, options))
+        return await self.await_while_connected(self.agent.request(request, options))
 
-    async def while_there(self, work: Awaitable[Result]) -> Result:
+    async def await_while_connected(self, work: Awaitable[Result]) -> Result:
         """Await `work`. If the client disconnects first, cancel it and raise ClientGone."""
         asking = asyncio.ensure_future(work)
-        gone = asyncio.ensure_future(self._client_gone())
+        gone = asyncio.ensure_future(self._wait_for_disconnect())
         try:
             await asyncio.wait((asking, gone), return_when=asyncio.FIRST_COMPLETED)
             if not asking.done():
@@ -136,7 +136,7 @@ class Exchange(NamedTuple):
             asking.cancel()
             gone.cancel()
 
-    async def _client_gone(self) -> None:
+    async def _wait_for_disconnect(self) -> None:
         while (await self.receive())["type"] != "http.disconnect":
             pass
 
@@ -161,7 +161,7 @@ class Exchange(NamedTuple):
         """Read the whole body. Raises HttpError 413 beyond `size_max`, and ClientGone on a disconnect."""
         announced = self.content_length()
         if announced is not None and announced > size_max:
-            raise _too_large(announced, size_max)
+            raise _too_large_error(announced, size_max)
         body = bytearray()
         while True:
             message = await self.receive()
@@ -169,7 +169,7 @@ class Exchange(NamedTuple):
                 raise ClientGone
             body += message["body"]
             if len(body) > size_max:
-                raise _too_large(len(body), size_max)
+                raise _too_large_error(len(body), size_max)
             if not message["more_body"]:
                 return bytes(body)
 
@@ -180,33 +180,33 @@ class Exchange(NamedTuple):
             body = msgspec.json.format(body, indent=4) + b"\n"
         return Response(200, (JSON, *headers), body)
 
-    def wants(self) -> Callable[[Mapping[str, Any]], bool]:
+    def compile_filter(self) -> Callable[[Mapping[str, Any]], bool]:
         """Return the predicate for `?filter=`, over JSON objects. Both can raise HttpError 400."""
         if b"filter" not in self.query or "filter" not in self.parameters:
-            return lambda shown: True
-        return wanted(self.parameters["filter"])
+            return lambda to_json: True
+        return compile_expression(self.parameters["filter"])
 
     async def json_list(
-        self, items: Sequence[Item], shown: Callable[[Item], object], *headers: Header
+        self, items: Sequence[Item], to_json: Callable[[Item], object], *headers: Header
     ) -> Response:
-        """Return a JSON list of the items as converted by `shown`. A long list is encoded in batches."""
+        """Return a JSON list of the items as converted by `to_json`. A long list is encoded in batches."""
         if len(items) <= ITEMS_AT_A_TIME or self.agent.config.dev or b"pretty" in self.query:
-            return self.json([shown(item) for item in items], *headers)
+            return self.json([to_json(item) for item in items], *headers)
         pieces = []
         for start in range(0, len(items), ITEMS_AT_A_TIME):
-            encoded = _encode([shown(item) for item in items[start : start + ITEMS_AT_A_TIME]])
+            encoded = _encode([to_json(item) for item in items[start : start + ITEMS_AT_A_TIME]])
             pieces.append((b"," if start else b"[") + encoded[1:-1])
             await asyncio.sleep(0)
         return Response(200, (JSON, *headers), pieces=(*pieces, b"]"))
 
-    async def json_chosen(
-        self, items: Sequence[Item], shown: Callable[[Item], object], *headers: Header
+    async def json_filtered_list(
+        self, items: Sequence[Item], to_json: Callable[[Item], object], *headers: Header
     ) -> Response:
         """Return a response like `json_list`, with only the items that match `?filter=`."""
         if "filter" not in self.parameters:
-            return await self.json_list(items, shown, *headers)
-        wants, chosen = self.wants(), []
-        for number, one in enumerate(map(shown, items), 1):
+            return await self.json_list(items, to_json, *headers)
+        wants, chosen = self.compile_filter(), []
+        for number, one in enumerate(map(to_json, items), 1):
             if wants(msgspec.json.decode(_encode(one))):  # parts of it may already be encoded
                 chosen.append(one)
             if number % FILTERED_AT_A_TIME == 0:
@@ -214,7 +214,7 @@ class Exchange(NamedTuple):
         return await self.json_list(chosen, lambda one: one, *headers)
 
 
-def _token_in(headers: Sequence[Header]) -> str:
+def _token_from_headers(headers: Sequence[Header]) -> str:
     bearer = ""
     for name, value in headers:
         if name == b"x-consul-token" and value:
@@ -225,18 +225,20 @@ def _token_in(headers: Sequence[Header]) -> str:
     return bearer
 
 
-def worth(reply: Reply[Any]) -> tuple[Header, ...]:
+def query_headers(reply: Reply[Any]) -> tuple[Header, ...]:
     """Return the headers for a query's reply: its index, its freshness, and whether ACLs filtered it."""
     index = (b"x-consul-index", b"%d" % reply.index)
-    return (index, *freshness(reply), FILTERED) if reply.filtered else (index, *freshness(reply))
+    return (
+        (index, *freshness_headers(reply), FILTERED) if reply.filtered else (index, *freshness_headers(reply))
+    )
 
 
-def freshness(reply: Reply[Any]) -> tuple[Header, Header]:
+def freshness_headers(reply: Reply[Any]) -> tuple[Header, Header]:
     """Return the X-Consul-KnownLeader and X-Consul-LastContact headers for a reply."""
     contact_ms = reply.last_contact_ms
     return (
         LEADER_KNOWN if reply.known_leader else LEADER_UNKNOWN,
-        (b"x-consul-lastcontact", b"%d" % contact_ms) if contact_ms > 0 else JUST_HEARD,
+        (b"x-consul-lastcontact", b"%d" % contact_ms) if contact_ms > 0 else ZERO_LAST_CONTACT,
     )
 
 
@@ -250,7 +252,7 @@ class Route(NamedTuple):
 _encode = msgspec.json.Encoder().encode
 
 
-def _too_large(size: int, size_max: int) -> HttpError:
+def _too_large_error(size: int, size_max: int) -> HttpError:
     return HttpError(
         413,
         f"Request body({size} bytes) too large, max size: {size_max} bytes. "

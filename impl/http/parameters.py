@@ -37,18 +37,18 @@ _BROKEN_ESCAPE = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 _Parsed = TypeVar("_Parsed")
 
 
-def _cached(parse: Callable[[bytes], _Parsed]) -> Callable[[bytes], _Parsed]:
+def _cache_short_queries(parse: Callable[[bytes], _Parsed]) -> Callable[[bytes], _Parsed]:
     """Decorate a parser with an LRU cache for short query strings."""
-    remembering = lru_cache(CACHE_SIZE)(parse)
+    parse_cached = lru_cache(CACHE_SIZE)(parse)
 
     @wraps(parse)
-    def parse_or_remember(query: bytes) -> _Parsed:
-        return remembering(query) if len(query) <= CACHED_BYTES_MAX else parse(query)
+    def parse_with_cache(query: bytes) -> _Parsed:
+        return parse_cached(query) if len(query) <= CACHED_BYTES_MAX else parse(query)
 
-    return parse_or_remember
+    return parse_with_cache
 
 
-@_cached
+@_cache_short_queries
 def parse_parameters(query: bytes) -> Parameters:
     """Parse a query string into its values by name. Raises HttpError 400 if it is not UTF-8."""
     try:
@@ -58,14 +58,14 @@ def parse_parameters(query: bytes) -> Parameters:
     return MappingProxyType(dict(reversed(pairs)))
 
 
-@_cached
+@_cache_short_queries
 def parse_options(query: bytes) -> Options:
     """Parse the datacenter, consistency and blocking parameters. Raises HttpError 400 with Consul's
     messages."""
     parameters = parse_parameters(query)
-    wait_ns = _duration(parameters.get("wait", ""), "Invalid wait time")
+    wait_ns = _parse_duration_parameter(parameters.get("wait", ""), "Invalid wait time")
     max_stale = parameters.get("max_stale", "")
-    max_stale_ns = _duration(max_stale, f'Invalid max_stale value "{max_stale}"')
+    max_stale_ns = _parse_duration_parameter(max_stale, f'Invalid max_stale value "{max_stale}"')
     stale = "stale" in parameters or max_stale_ns > 0
     if stale and "consistent" in parameters:
         raise HttpError(400, "Cannot specify ?stale with ?consistent, conflicting semantics.")
@@ -116,7 +116,7 @@ def refuse_conflict(parameters: Parameters, *names: str) -> None:
         raise HttpError(400, f"Conflicting flags: {urlencode(sorted(parameters.items()))}\n")
 
 
-def _duration(text: str, error: str) -> int:
+def _parse_duration_parameter(text: str, error: str) -> int:
     if not text:
         return 0
     try:

@@ -42,7 +42,7 @@ CLOSE_SECONDS = 1.0
 connections."""
 
 
-class _InOrder(dict[Any, None]):
+class _OrderedSet(dict[Any, None]):
     """An insertion-ordered set, with only the methods that uvicorn uses.
 
     A plain set orders connections by memory address, so they would close in a different order in each run.
@@ -55,11 +55,11 @@ class _InOrder(dict[Any, None]):
         self.pop(value, None)
 
 
-class _Protocol(HttpToolsProtocol):
+class _LimitedProtocol(HttpToolsProtocol):
     """uvicorn's protocol, with limits on header size, header time and connections per client."""
 
-    guests: Guests
-    _guest: str | None = None
+    connection_limit: Guests
+    _counted_address: str | None = None
     """The client's IP address, if the connection counts toward the limit per client."""
     _head_bytes = 0
     """The approximate number of bytes received of headers that are still incomplete."""
@@ -72,8 +72,8 @@ class _Protocol(HttpToolsProtocol):
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         super().connection_made(transport)
         address = self.client[0] if self.client else ""
-        if self.guests.admit(address):
-            self._guest = address
+        if self.connection_limit.admit(address):
+            self._counted_address = address
             self._deadline = self.loop.call_later(KEEP_ALIVE_SECONDS, transport.close)
         else:
             log.warning("%s has as many connections as it may have: one more is refused", address)
@@ -81,9 +81,9 @@ class _Protocol(HttpToolsProtocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         super().connection_lost(exc)
-        self._end_deadline()
-        if self._guest is not None:
-            self.guests.leave(self._guest)
+        self._cancel_deadline()
+        if self._counted_address is not None:
+            self.connection_limit.leave(self._counted_address)
 
     def data_received(self, data: bytes) -> None:
         if self.transport.is_closing():
@@ -93,12 +93,12 @@ class _Protocol(HttpToolsProtocol):
         if self._head_bytes > HEAD_BYTES_MAX:
             self._refuse(_HEAD_TOO_LARGE)
         elif not self._head_bytes or self._in_message:
-            self._end_deadline()
+            self._cancel_deadline()
         elif self._deadline is None or self._head_bytes == len(data):
-            self._end_deadline()
+            self._cancel_deadline()
             self._deadline = self.loop.call_later(HEAD_SECONDS, self._refuse, _HEAD_TOO_SLOW)
 
-    def _end_deadline(self) -> None:
+    def _cancel_deadline(self) -> None:
         if self._deadline is not None:
             self._deadline.cancel()
             self._deadline = None
@@ -128,14 +128,14 @@ class _Protocol(HttpToolsProtocol):
         super().on_message_complete()
 
 
-def _refusal(status: str, text: str) -> bytes:
+def _error_response(status: str, text: str) -> bytes:
     head = "content-type: text/plain; charset=utf-8\r\nconnection: close"
     return f"HTTP/1.1 {status}\r\n{head}\r\ncontent-length: {len(text)}\r\n\r\n{text}".encode()
 
 
-_HEAD_TOO_LARGE = _refusal("431 Request Header Fields Too Large", "Request Header Fields Too Large")
-_HEAD_TOO_SLOW = _refusal("408 Request Timeout", "Request Timeout")
-_TOO_MANY_CONNECTIONS = _refusal(  # Consul's message (agent/http.go)
+_HEAD_TOO_LARGE = _error_response("431 Request Header Fields Too Large", "Request Header Fields Too Large")
+_HEAD_TOO_SLOW = _error_response("408 Request Timeout", "Request Timeout")
+_TOO_MANY_CONNECTIONS = _error_response(  # Consul's message (agent/http.go)
     "429 Too Many Requests",
     "Your IP is issuing too many concurrent connections, please rate limit your calls\n",
 )
@@ -157,12 +157,12 @@ class HttpServer:
         """Stop accepting connections, wait briefly for requests in progress, and cancel the rest."""
         for listener in self._listeners:
             listener.close()
-        for protocol in list(self._state.connections):
-            cast(Any, protocol).shutdown()
+        for make_protocol in list(self._state.connections):
+            cast(Any, make_protocol).shutdown()
         await self._await_requests()
         # Handlers see this as a client disconnect, and finish by themselves.
-        for protocol in list(self._state.connections):
-            cast(Any, protocol).transport.abort()
+        for make_protocol in list(self._state.connections):
+            cast(Any, make_protocol).transport.abort()
         await self._await_requests()
         for task in list(self._state.tasks):
             task.cancel()
@@ -172,7 +172,7 @@ class HttpServer:
             await asyncio.wait(list(self._state.tasks), timeout=CLOSE_SECONDS)
 
 
-def _hand_over(path: str, where: HttpConfig) -> None:
+def _set_socket_permissions(path: str, where: HttpConfig) -> None:
     """Give a Unix socket its configured owner and mode."""
     if where.socket_owner != (-1, -1):
         os.chown(path, *where.socket_owner)
@@ -180,7 +180,7 @@ def _hand_over(path: str, where: HttpConfig) -> None:
         os.chmod(path, where.socket_mode)
 
 
-class _Closed(asyncio.Protocol):
+class _ClosingProtocol(asyncio.Protocol):
     """A protocol that closes each connection at once. HTTPS uses it while there is no certificate."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -203,24 +203,24 @@ async def serve(agent: RoutedAgent, ports: Ports) -> HttpServer:
     )
     config.load()
     state = ServerState()
-    state.connections = cast(Any, _InOrder())
-    state.tasks = cast(Any, _InOrder())
+    state.connections = cast(Any, _OrderedSet())
+    state.tasks = cast(Any, _OrderedSet())
     loop = asyncio.get_running_loop()
 
-    guests = Guests(agent.config.http_max_conns_per_client)
+    connection_limit = Guests(agent.config.http_max_conns_per_client)
 
-    def protocol() -> asyncio.Protocol:
-        made = _Protocol(config, state, {}, loop)
-        made.guests = guests
+    def make_protocol() -> asyncio.Protocol:
+        made = _LimitedProtocol(config, state, {}, loop)
+        made.connection_limit = connection_limit
         return made
 
-    def secure() -> asyncio.Protocol:
+    def make_tls_protocol() -> asyncio.Protocol:
         """Create the protocol for an HTTPS connection with the current certificate, which a reload may
         change."""
         context = agent.tls.https
         if context is None:
-            return _Closed()
-        made = TlsProtocol(protocol(), Session(context, server_side=True))
+            return _ClosingProtocol()
+        made = TlsProtocol(make_protocol(), Session(context, server_side=True))
         deadline = loop.call_later(
             agent.config.https_handshake_timeout_ns / 1e9, lambda: made.transport.abort()
         )
@@ -234,15 +234,15 @@ async def serve(agent: RoutedAgent, ports: Ports) -> HttpServer:
     listeners: list[Listener] = []
     try:
         for addresses, port, factory in (
-            (where.addresses, where.port, protocol),
-            (where.https_addresses, https_port, secure),
+            (where.addresses, where.port, make_protocol),
+            (where.https_addresses, https_port, make_tls_protocol),
         ):
             for host in addresses:
                 is_socket = host.startswith(UNIX)
-                if port >= 0 or (is_socket and factory is protocol):
+                if port >= 0 or (is_socket and factory is make_protocol):
                     listeners.append(await ports.network.listen(factory, (host, port)))
                     if is_socket:
-                        _hand_over(host.removeprefix(UNIX), where)
+                        _set_socket_permissions(host.removeprefix(UNIX), where)
     except BaseException:
         for listener in listeners:
             listener.close()

@@ -18,9 +18,9 @@ from uuid import UUID
 from splitbrain.impl.acl.authority import UNLIMITED, Authority
 from splitbrain.impl.config import AgentConfig, parse_address
 from splitbrain.impl.features import COMMANDS, DUTIES, ROUTES, TABLES
-from splitbrain.impl.features.cluster import CLUSTER, cluster
-from splitbrain.impl.features.coordinate import keep_telling
-from splitbrain.impl.features.events import Heard
+from splitbrain.impl.features.cluster import CLUSTER, get_cluster
+from splitbrain.impl.features.coordinate import send_coordinate_updates
+from splitbrain.impl.features.events import EventBuffer
 from splitbrain.impl.features.server_tags import server_info
 from splitbrain.impl.gossip import Coordinate, Gossip, Member, UserEvent
 from splitbrain.impl.net.addresses import host_port
@@ -30,13 +30,13 @@ from splitbrain.impl.raft import Raft
 from splitbrain.impl.requests import DEFAULT, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server import telemetry
 from splitbrain.impl.server.agent_tokens import AgentTokens
-from splitbrain.impl.server.bootstrap import Founder
+from splitbrain.impl.server.bootstrap import Bootstrapper
 from splitbrain.impl.server.driver import Driver
-from splitbrain.impl.server.guard import Guard
-from splitbrain.impl.server.joining import join_configured, look_up
+from splitbrain.impl.server.guard import AclGuard
+from splitbrain.impl.server.joining import join_configured, resolve_addresses
 from splitbrain.impl.server.keyring import PoolKeys
 from splitbrain.impl.server.leadership import Leadership
-from splitbrain.impl.server.links import Links
+from splitbrain.impl.server.links import RaftLinks
 from splitbrain.impl.server.local import Local
 from splitbrain.impl.server.membership import Membership
 from splitbrain.impl.server.pool import Pool
@@ -45,8 +45,14 @@ from splitbrain.impl.server.recovery import recover
 from splitbrain.impl.server.routing import Router
 from splitbrain.impl.server.rpc_tls import RpcNetwork
 from splitbrain.impl.server.server_port import BETWEEN_SERVERS, ServerPort
-from splitbrain.impl.server.servers import ServerList, describe_incompatibility, lan_tags, objections, tags_of
-from splitbrain.impl.server.wan import Wan
+from splitbrain.impl.server.servers import (
+    ServerList,
+    common_tags,
+    describe_incompatibility,
+    lan_tags,
+    rejection_reasons,
+)
+from splitbrain.impl.server.wan import WanPool
 from splitbrain.impl.state import StateMachine
 from splitbrain.impl.storage import Storage
 from splitbrain.impl.telemetry.samples import Samples
@@ -57,7 +63,7 @@ Result = TypeVar("Result")
 log = logging.getLogger("agent")
 
 
-async def _nothing_to_read() -> Sequence[str]:
+async def _reload_nothing() -> Sequence[str]:
     return ()
 
 
@@ -89,14 +95,14 @@ class Agent:
         """The RPC address of each server that gossip has reported alive, by server id."""
         # Elections have their own generator, so they do not depend on how many numbers gossip and clients
         # draw. Removing work from a simulated run then leaves its elections unchanged.
-        self._election_chance = Random(ports.random.getrandbits(64))
+        self._election_random = Random(ports.random.getrandbits(64))
         self._servers = ServerList(ports.random)
         self.tls = Contexts(config.tls)
         """The current TLS contexts. A reload replaces them."""
         network = RpcNetwork(ports.network, lambda: self.tls, self._datacenter_of, config.dns.domain)
         to_servers = replace(ports, network=network)
         self._router = Router(config, to_servers, self._servers, self._address_of)
-        self._links = Links(to_servers, self._address_of)
+        self._links = RaftLinks(to_servers, self._address_of)
         self.limits = RateLimits(config.rate_limits, ports.clock)
         self.tokens = AgentTokens(config.acl, ports.disk)
         self._pool = Pool(
@@ -110,21 +116,21 @@ class Agent:
             ),
             ports,
             (config.serf_lan_addr or config.bind_addr, config.serf_lan_port),
-            self._members_changed,
-            self._told,
+            self._on_members_changed,
+            self._on_user_event,
             "lan",
             PoolKeys(config, ports, "lan"),
         )
-        self.wan: Wan | None = None
+        self.wan: WanPool | None = None
         """The WAN pool. None on a client agent, and on a server whose WAN port is disabled."""
         self._guard = None
         if config.acl.enabled:
-            self._guard = Guard(config, ports, self.tokens, self.request, BETWEEN_SERVERS)
+            self._guard = AclGuard(config, ports, self.tokens, self.request, BETWEEN_SERVERS)
             self._router.guard = self._guard
-        self._pool.gossip.objections = self._objections
+        self._pool.gossip.objections = self._rejection_reasons
         self.local = Local(config, ports, self.request, self.members, self.tokens)
-        self.events = Heard(config.node_name, self.local)
-        self.reload: Callable[[], Awaitable[Sequence[str]]] = _nothing_to_read
+        self.events = EventBuffer(config.node_name, self.local)
+        self.reload: Callable[[], Awaitable[Sequence[str]]] = _reload_nothing
         """Reload the configuration files, and return the changed keys that need a restart. If this raises
         RequestFailed, nothing has changed. The code that reads the files installs this callback."""
         self._driver: Driver | None = None
@@ -152,14 +158,14 @@ class Agent:
             await self._open_wan(self.wan)
         await self._pool.open()
         if self.wan is not None:
-            self._begin(self.wan.join_configured())
-            self._begin(self.wan.bring_neighbours())
-        self._members_changed()
-        self._begin(self._join_configured())
-        self._begin(self._router.keep_balanced())
-        self._begin(self.local.keep_in_sync())
-        self._begin(self.local.drop_what_stays_critical())
-        self._begin(keep_telling(self, self._ports))
+            self._spawn(self.wan.join_configured())
+            self._spawn(self.wan.run_flood_join())
+        self._on_members_changed()
+        self._spawn(self._join_configured())
+        self._spawn(self._router.run_rebalance_loop())
+        self._spawn(self.local.keep_in_sync())
+        self._spawn(self.local.reap_critical_services())
+        self._spawn(send_coordinate_updates(self, self._ports))
         log.info(
             "agent %s of datacenter %s started: %s, id %s",
             self.config.node_name,
@@ -168,7 +174,7 @@ class Agent:
             self.config.node_id,
         )
 
-    async def _open_wan(self, wan: Wan) -> None:
+    async def _open_wan(self, wan: WanPool) -> None:
         """Open the WAN pool, or do without it if several servers of one datacenter share this address.
 
         Such servers set their other ports. Configurations for release ba1630d have no WAN port to set.
@@ -186,8 +192,8 @@ class Agent:
                 raise
             log.warning("no WAN pool, and so no other datacenters: %s (see -serf-wan-port)", error.strerror)
             wan.pool.close()
-            self.wan = self._router.elsewhere = None
-            self._pool.gossip.set_tags(tags_of(config), self.now_ns())
+            self.wan = self._router.wan = None
+            self._pool.gossip.set_tags(common_tags(config), self.now_ns())
 
     @property
     def raft(self) -> Raft | None:
@@ -210,41 +216,41 @@ class Agent:
             trailing_entries=config.raft_trailing_logs,
         )
         now_ns = ports.clock.monotonic_ns()
-        core = self._raft(config.node_id, raft_config, restored, self._election_chance, now_ns)
+        core = self._raft(config.node_id, raft_config, restored, self._election_random, now_ns)
         self._driver = self._make_driver(core, storage, machine, ports.clock, self._links.send)
-        founder = Founder(config.node_id, self._driver, ports.disk)
-        self._router.serve(self._driver, founder, self._pool)
+        founder = Bootstrapper(config.node_id, self._driver, ports.disk)
+        self._router.become_server(self._driver, founder, self._pool)
         duties = DUTIES
         if self._guard is not None:
-            self._guard.serve(machine.store)
-            duties = (*DUTIES, self._guard.keep_tokens)
-        self._server_port = ServerPort(config, ports, lambda: self.tls, self._driver, self._answer)
+            self._guard.use_store(machine.store)
+            duties = (*DUTIES, self._guard.maintain_tokens)
+        self._server_port = ServerPort(config, ports, lambda: self.tls, self._driver, self._handle_rpc)
         await self._server_port.open()
         self._membership = Membership(config, ports, self._driver, founder, self._router, self.members)
         self._leadership = self._make_leadership(
             self._driver, ports.clock, self.members, (self._membership.reconcile, *duties)
         )
         if config.serf_wan_port is not None:
-            self.wan = Wan(
+            self.wan = WanPool(
                 config,
                 ports,
                 self._gossip,
                 config.serf_wan_port,
                 self.members,
-                lambda: cluster(machine.store).id,
-                self._members_changed,
+                lambda: get_cluster(machine.store).id,
+                self._on_members_changed,
             )
-            machine.store[CLUSTER].watches.on_key("", self.wan.look_again)
-            self._router.elsewhere = self.wan
-        self._begin(self._membership.bootstrap())
-        self._begin(
-            self._driver.keep_snapshots(config.raft_snapshot_interval_ns, config.raft_snapshot_threshold)
+            machine.store[CLUSTER].watches.on_key("", self.wan.request_flood_join)
+            self._router.wan = self.wan
+        self._spawn(self._membership.bootstrap())
+        self._spawn(
+            self._driver.run_snapshot_loop(config.raft_snapshot_interval_ns, config.raft_snapshot_threshold)
         )
 
-    def _begin(self, work: Coroutine[None, None, None]) -> None:
+    def _spawn(self, work: Coroutine[None, None, None]) -> None:
         """Run `work` as a background task. If it raises an exception, the whole agent fails."""
 
-        def ended(task: asyncio.Task[None]) -> None:
+        def on_done(task: asyncio.Task[None]) -> None:
             error = None if task.cancelled() else task.exception()
             if not isinstance(error, Exception):
                 return
@@ -254,7 +260,7 @@ class Agent:
                 self._failed.set_exception(error)
 
         task = asyncio.get_running_loop().create_task(work)
-        task.add_done_callback(ended)
+        task.add_done_callback(on_done)
         self._tasks.append(task)
 
     async def run(self) -> None:
@@ -330,10 +336,10 @@ class Agent:
             self._failures += 1
             raise
 
-    async def _answer(self, request: Request[Result], options: Options, forwarded: bool) -> Reply[Result]:
+    async def _handle_rpc(self, request: Request[Result], options: Options, forwarded: bool) -> Reply[Result]:
         """Handle an RPC from another agent. Raises RequestFailed."""
         self.limits.admit(request, self._router.core.role)
-        return await self._router.answer(request, options, forwarded)
+        return await self._router.handle_rpc(request, options, forwarded)
 
     async def authority(self, token: str) -> Authority:
         """Return the permissions of an ACL token. Raises RequestFailed."""
@@ -368,7 +374,7 @@ class Agent:
                 raise RequestFailed("Must be a server to join WAN cluster")
             pool = self.wan.pool
         try:
-            found, errors = await look_up(parse_address(text, pool.port) for text in addresses)
+            found, errors = await resolve_addresses(parse_address(text, pool.port) for text in addresses)
         except ValueError as error:
             raise RequestFailed(str(error)) from error
         errors |= zip(found, await pool.join(list(found)), strict=True)
@@ -382,9 +388,9 @@ class Agent:
         """Start `leave` in the background, and return once the leave has been broadcast to the LAN pool."""
         if self._leave is None:
             self._leave = asyncio.get_running_loop().create_task(self.leave())
-        told = asyncio.ensure_future(self._pool.told_all())
-        await asyncio.wait([told, self._leave], return_when=asyncio.FIRST_COMPLETED)
-        told.cancel()
+        broadcast = asyncio.ensure_future(self._pool.wait_for_leave_broadcast())
+        await asyncio.wait([broadcast, self._leave], return_when=asyncio.FIRST_COMPLETED)
+        broadcast.cancel()
 
     def new_id(self) -> str:
         return str(UUID(int=self._ports.random.getrandbits(128), version=4))
@@ -400,12 +406,12 @@ class Agent:
         """
         known = not wan and self._pool.force_leave(name, prune)
         if self.wan is not None:
-            far = (
+            wan_name = (
                 name
                 if wan or name.endswith(f".{self.config.datacenter}")
                 else f"{name}.{self.config.datacenter}"
             )
-            known = self.wan.pool.force_leave(far, prune) or known
+            known = self.wan.pool.force_leave(wan_name, prune) or known
         if not known:
             raise RequestFailed(f"agent: No node found with name '{name}'")
 
@@ -426,16 +432,16 @@ class Agent:
         elsewhere = None if self.wan is None else self.wan.datacenter_of(server)
         return elsewhere or self.config.datacenter
 
-    def _objections(self, news: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
+    def _rejection_reasons(self, candidates: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
         """Return why each of these members (tags by name) may not join the LAN pool, if it may not."""
-        for name, tags in news.items():
+        for name, tags in candidates.items():
             server = tags.get("id", "")
             is_peer = self.raft is not None and self.raft.configuration.get(server) is not None
             if is_peer and (why := describe_incompatibility(name, tags)):
                 self._router.incompatible[server] = why
-        return objections(news, self.members(), self.config.datacenter)
+        return rejection_reasons(candidates, self.members(), self.config.datacenter)
 
-    def _members_changed(self) -> None:
+    def _on_members_changed(self) -> None:
         servers = []
         failed = set()
         for member in self.members():
@@ -451,15 +457,15 @@ class Agent:
         self._servers.update(servers)
         alive = {server.address for server in servers}
         if self.wan is not None:
-            self.wan.look_again()
+            self.wan.request_flood_join()
             alive, failed = alive | self.wan.alive, failed | self.wan.failed
-        self._router.members_changed(alive, failed)
+        self._router.on_members_changed(alive, failed)
         if self._membership is not None:
-            self._membership.members_changed()
+            self._membership.on_members_changed()
         if self._leadership is not None:
-            self._leadership.members_changed()
+            self._leadership.on_members_changed()
 
-    def _told(self, event: UserEvent) -> None:
+    def _on_user_event(self, event: UserEvent) -> None:
         self.events.hear(event)
 
     async def _join_configured(self) -> None:

@@ -37,7 +37,7 @@ NAMES = {
 log = logging.getLogger("agent.acl")
 
 
-class _Told(msgspec.Struct, frozen=True, omit_defaults=True):
+class _ApiTokens(msgspec.Struct, frozen=True, omit_defaults=True):
     """The tokens set through the API. They override the configured ones."""
 
     agent: str | None = None
@@ -57,11 +57,11 @@ class AgentTokens:
         """Load the persisted tokens. Raises StateError if the file is damaged."""
         self._config = config
         self._disk = disk
-        self._told = _Told()
-        self._telling = asyncio.Lock()
+        self._api_tokens = _ApiTokens()
+        self._update_lock = asyncio.Lock()
         if config.enable_token_persistence and FILE in disk.names():
             try:
-                self._told = msgspec.json.decode(disk.read(FILE), type=_Told)
+                self._api_tokens = msgspec.json.decode(disk.read(FILE), type=_ApiTokens)
             except msgspec.MsgspecError as error:
                 raise StateError(f"{FILE} in the data directory is damaged. Remove it") from error
         self.default = self._get("default")
@@ -71,14 +71,14 @@ class AgentTokens:
         """Use the tokens of a reloaded configuration. A token that was set through the API has priority."""
         before, self._config = self._config.tokens, config
         self.default = self._get("default")
-        for name in _Told.__struct_fields__:
+        for name in _ApiTokens.__struct_fields__:
             if getattr(config.tokens, name) not in (getattr(before, name), self._get(name)):
                 log.warning("acl.tokens.%s is overridden: change it with `acl set-agent-token`", name)
 
     def _get(self, name: str) -> str:
-        told: str | None = getattr(self._told, name)
+        overriding: str | None = getattr(self._api_tokens, name)
         configured: str = getattr(self._config.tokens, name)
-        return configured if told is None else told
+        return configured if overriding is None else overriding
 
     @property
     def agent(self) -> str:
@@ -94,15 +94,15 @@ class AgentTokens:
         """The token for registering the services and checks of the configuration files."""
         return self._get("config_file_service_registration") or self.default
 
-    async def tell(self, name: str, token: str) -> None:
+    async def set_token(self, name: str, token: str) -> None:
         """Set the agent token `name`, and save it if token persistence is on.
 
         Raises KeyError for an unknown name, and OSError if saving fails.
         """
-        async with self._telling:  # concurrent updates must not overwrite each other
-            told = msgspec.structs.replace(self._told, **{NAMES[name]: token})
+        async with self._update_lock:  # concurrent updates must not overwrite each other
+            overriding = msgspec.structs.replace(self._api_tokens, **{NAMES[name]: token})
             if self._config.enable_token_persistence:
-                await self._disk.replace(FILE, msgspec.json.encode(add_version(told, FORMAT_VERSION)))
-            self._told = told
+                await self._disk.replace(FILE, msgspec.json.encode(add_version(overriding, FORMAT_VERSION)))
+            self._api_tokens = overriding
         self.default = self._get("default")
         log.info("has another token: %s", NAMES[name])

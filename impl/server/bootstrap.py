@@ -37,7 +37,7 @@ TURN_NS = 200_000_000
 """The delay between servers' proposals. They propose in order of id, because concurrent proposers would
 preempt each other."""
 
-ANSWER_SECONDS = 2.0
+RPC_TIMEOUT_SECONDS = 2.0
 
 ROUND_STEP_MAX = 2**32
 """How far one message can raise the round. A message with the largest number would block all later rounds."""
@@ -69,7 +69,7 @@ class Ledger(msgspec.Struct, frozen=True):
     """The decided configuration, once it is known."""
 
 
-class Mistaken(RequestFailed):
+class WrongServer(RequestFailed):
     """A request was meant for another server: the caller has an outdated address."""
 
     def __init__(self, server: str) -> None:
@@ -92,7 +92,7 @@ class Promise(Inquiry[Word], frozen=True, tag="Founding.Promise"):
     ballot: Ballot
 
     async def answer(self, server: Standing) -> Word:
-        return await _founder_of(server).known_as(self.server).promise(self.ballot)
+        return await _bootstrapper_of(server).require_id(self.server).promise(self.ballot)
 
 
 class Accept(Inquiry[bool], frozen=True, tag="Founding.Accept"):
@@ -104,7 +104,9 @@ class Accept(Inquiry[bool], frozen=True, tag="Founding.Accept"):
 
     async def answer(self, server: Standing) -> bool:
         return (
-            await _founder_of(server).known_as(self.server).accept(Accepted(self.ballot, self.configuration))
+            await _bootstrapper_of(server)
+            .require_id(self.server)
+            .accept(Accepted(self.ballot, self.configuration))
         )
 
 
@@ -114,24 +116,24 @@ class Begin(Inquiry[bool], frozen=True, tag="Founding.Begin"):
     configuration: Configuration
 
     async def answer(self, server: Standing) -> bool:
-        await _founder_of(server).begin(self.configuration)
+        await _bootstrapper_of(server).begin(self.configuration)
         return True
 
 
-class Asking(Standing, Protocol):
+class BootstrapPeer(Standing, Protocol):
     """A server that takes part in the bootstrap."""
 
     @property
-    def founder(self) -> Founder: ...
+    def bootstrapper(self) -> Bootstrapper: ...
 
-    async def ask(self, address: Address, inquiry: Inquiry[Result]) -> Result: ...
-
-
-def _founder_of(server: Standing) -> Founder:
-    return cast(Asking, server).founder  # `Standing` leaves it out, because no feature may use it
+    async def call_server(self, address: Address, inquiry: Inquiry[Result]) -> Result: ...
 
 
-class Founder:
+def _bootstrapper_of(server: Standing) -> Bootstrapper:
+    return cast(BootstrapPeer, server).bootstrapper  # `Standing` leaves it out, because no feature may use it
+
+
+class Bootstrapper:
     """One server's Paxos proposer and acceptor, used until the server belongs to a cluster."""
 
     def __init__(self, server: str, driver: Driver, disk: Disk) -> None:
@@ -139,7 +141,7 @@ class Founder:
         self._server = server
         self._driver = driver
         self._disk = disk
-        self._writing = asyncio.Lock()
+        self._write_lock = asyncio.Lock()
         self._round = 0
         """The highest round that an acceptor has reported."""
         self._ledger = Ledger()
@@ -152,35 +154,35 @@ class Founder:
         return bool(core.configuration.servers) or core.last_index > 0
 
     @property
-    def has_to_be_added(self) -> bool:
+    def is_waiting_to_be_added(self) -> bool:
         """Whether the cluster was bootstrapped without this server."""
         return self._ledger.founded is not None and self._ledger.founded.get(self._server) is None
 
-    def known_as(self, server: str) -> Founder:
+    def require_id(self, server: str) -> Bootstrapper:
         """Return `self` if `server` is this server's id. Raises RequestFailed otherwise."""
         if server != self._server:
-            raise Mistaken(server)
+            raise WrongServer(server)
         return self
 
-    async def go_on(self) -> None:
+    async def resume(self) -> None:
         """Finish a bootstrap that was decided before the last restart."""
         if self._ledger.founded is not None:
             await self.begin(self._ledger.founded)
 
     async def promise(self, ballot: Ballot) -> Word:
-        async with self._writing:
-            if ballot > self._ledger.promised and self._is_near(ballot):
-                await self._write(msgspec.structs.replace(self._ledger, promised=ballot))
+        async with self._write_lock:
+            if ballot > self._ledger.promised and self._is_within_step_limit(ballot):
+                await self._save_ledger(msgspec.structs.replace(self._ledger, promised=ballot))
             return Word(self._ledger, self.has_cluster)
 
     async def accept(self, accepted: Accepted) -> bool:
-        async with self._writing:
-            if accepted.ballot < self._ledger.promised or not self._is_near(accepted.ballot):
+        async with self._write_lock:
+            if accepted.ballot < self._ledger.promised or not self._is_within_step_limit(accepted.ballot):
                 return False
-            await self._write(Ledger(accepted.ballot, accepted, self._ledger.founded))
+            await self._save_ledger(Ledger(accepted.ballot, accepted, self._ledger.founded))
             return True
 
-    def _is_near(self, ballot: Ballot) -> bool:
+    def _is_within_step_limit(self, ballot: Ballot) -> bool:
         return ballot.round <= self._ledger.promised.round + ROUND_STEP_MAX
 
     async def begin(self, configuration: Configuration) -> None:
@@ -191,20 +193,22 @@ class Founder:
         """
         if not configuration.voters:  # it would be persisted, and crash the server at every start
             raise RequestFailed("no first configuration: nobody votes")
-        async with self._writing:
+        async with self._write_lock:
             if self._ledger.founded is None:
-                await self._write(msgspec.structs.replace(self._ledger, founded=configuration))
+                await self._save_ledger(msgspec.structs.replace(self._ledger, founded=configuration))
         if configuration.get(self._server) is not None and not self.has_cluster:
             log.info("the cluster begins with %s", ", ".join(one.address for one in configuration.servers))
             self._driver.bootstrap(configuration)
 
-    async def _write(self, ledger: Ledger) -> None:
+    async def _save_ledger(self, ledger: Ledger) -> None:
         await self._disk.replace(FILE, msgspec.msgpack.encode(add_version(ledger, FORMAT_VERSION)))
         self._ledger = ledger
 
     # --- Proposing
 
-    async def propose(self, servers: Sequence[ServerInfo], expect: int, asking: Asking, ports: Ports) -> bool:
+    async def propose(
+        self, servers: Sequence[ServerInfo], expect: int, peer: BootstrapPeer, ports: Ports
+    ) -> bool:
         """Run one Paxos round among `servers` to decide the initial configuration, or to learn the decided
         one.
 
@@ -215,10 +219,10 @@ class Founder:
             return True
         last = self._ledger.promised.round
         ballot = Ballot(min(max(self._round, last) + 1, last + ROUND_STEP_MAX), self._server)
-        words = await self._ask_all(servers, lambda server: Promise(server, ballot), asking)
-        ledgers = {server: word.ledger for server, word in words.items()}
+        responses = await self._call_all(servers, lambda server: Promise(server, ballot), peer)
+        ledgers = {server: response.ledger for server, response in responses.items()}
         decided = next((one.founded for one in ledgers.values() if one.founded is not None), None)
-        if decided is None and any(word.member for word in words.values()):
+        if decided is None and any(response.member for response in responses.values()):
             return True
         if decided is None:
             promised = [server for server, ledger in ledgers.items() if ledger.promised == ballot]
@@ -231,32 +235,35 @@ class Founder:
                 decided = max(accepted, key=lambda one: one.ballot).configuration
             else:
                 first = [one for one in servers if one.id in promised][:expect]
-                decided = Configuration(tuple(Server(one.id, one.text) for one in first))
+                decided = Configuration(tuple(Server(one.id, one.address_text) for one in first))
             proposed = decided
-            votes = await self._ask_all(servers, lambda server: Accept(server, ballot, proposed), asking)
+            votes = await self._call_all(servers, lambda server: Accept(server, ballot, proposed), peer)
             if sum(votes.values()) < expect:
                 return False
         begin = Begin(decided)
-        await self._ask_all(servers, lambda _: begin, asking)
+        await self._call_all(servers, lambda _: begin, peer)
         return True
 
-    async def _ask_all(
-        self, servers: Sequence[ServerInfo], inquire: Callable[[str], Inquiry[Result]], asking: Asking
+    async def _call_all(
+        self,
+        servers: Sequence[ServerInfo],
+        make_request: Callable[[str], Inquiry[Result]],
+        peer: BootstrapPeer,
     ) -> dict[str, Result]:
         """Send a request to each server, and return the responses by server id. Failed calls are left out."""
 
-        async def ask(server: ServerInfo) -> tuple[str, Result] | None:
-            inquiry = inquire(server.id)
+        async def call(server: ServerInfo) -> tuple[str, Result] | None:
+            inquiry = make_request(server.id)
             if server.id == self._server:
-                return server.id, await inquiry.answer(asking)
+                return server.id, await inquiry.answer(peer)
             try:
-                async with asyncio.timeout(ANSWER_SECONDS):
-                    return server.id, await asking.ask(server.address, inquiry)
+                async with asyncio.timeout(RPC_TIMEOUT_SECONDS):
+                    return server.id, await peer.call_server(server.address, inquiry)
             except (Unreachable, ConnectionLost, RequestFailed, TimeoutError) as error:
                 log.debug("asking %s: %s", server.name, error)
                 return None
 
-        answers = await asyncio.gather(*(ask(server) for server in servers))
+        answers = await asyncio.gather(*(call(server) for server in servers))
         return dict(answer for answer in answers if answer is not None)
 
 

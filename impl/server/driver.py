@@ -64,13 +64,13 @@ APPLIED_AT_ONCE = 256
 APPLIED_BYTES_AT_ONCE = 64 * 1024
 """How many bytes are applied before yielding. One transaction may take as long as a hundred small entries."""
 
-WRITER_PATIENCE_NS = 50_000_000
+PROPOSAL_DELAY_NS_MAX = 50_000_000
 """The longest that proposals wait for a write in progress."""
 
 log = logging.getLogger("agent.raft")
 
 
-def until_turn_ns(server: str, configuration: Configuration, wall_ns: int) -> int:
+def until_snapshot_turn_ns(server: str, configuration: Configuration, wall_ns: int) -> int:
     """Return the time until this server's turn to snapshot a large state.
 
     Servers take turns, because a snapshot of a million rows stalls a server for about as long as the leader's
@@ -95,7 +95,7 @@ class _Proposal:
 
 
 @dataclass(slots=True)
-class _Write:
+class _WriteJob:
     """A job for the writer: effects to persist, or a barrier (`passed`) that completes once all earlier
     writes are durable."""
 
@@ -104,7 +104,7 @@ class _Write:
 
 
 @dataclass(slots=True)
-class _Counts:
+class _Counters:
     """The driver's counters, for the metrics."""
 
     proposals: int = 0
@@ -144,7 +144,7 @@ class Driver:
     ) -> None:
         self.core = core
         self.machine = machine
-        self.counts = _Counts()
+        self.counts = _Counters()
         self.observers = Observers()
         self.signs: dict[str, int] = {}
         """When each session with a TTL was last renewed, by id. Only the leader tracks this; it is not
@@ -160,31 +160,31 @@ class Driver:
         self._send = send
         self._timer: Timer | None = None
         self._timer_ns = NEVER_NS
-        self._kicked = False
+        self._is_scheduled = False
         self._waiting_proposals: deque[_Proposal] = deque()
         self._proposed: dict[int, tuple[int, int, asyncio.Future[Any]]] = {}
         """The pending proposals by log index: the term, the time of the proposal, and the caller's future."""
         self._reads: dict[int, asyncio.Future[int]] = {}
         self._read_number = 0
         self._unapplied_reads: list[tuple[int, int]] = []
-        self._writes: deque[_Write] = deque()
+        self._writes: deque[_WriteJob] = deque()
         self._writer_woken = asyncio.Event()
         self._writing = False
         self._writing_since_ns = 0
-        self._held: deque[Entry] = deque()
+        self._backlog: deque[Entry] = deque()
         """Committed entries that the `_catching_up` task has yet to apply."""
         self._catching_up: asyncio.Task[None] | None = None
         self._applied_bytes = 0
         """The size of the commands applied since the last snapshot."""
         self._snapshot_bytes = 0
-        self._standing = (core.role, core.term, core.leader, core.vote)
+        self._election_state = (core.role, core.term, core.leader, core.vote)
         self._led_until_ns = -NEVER_NS
         self._known_configuration = core.configuration
         self._known_generation = 0
         self._refused: set[str] = set()
         """The servers of another era (see `OtherEra`) that have been logged already."""
-        self._writer = self._loop.create_task(self._write())
-        self._kick()
+        self._writer = self._loop.create_task(self._run_writer())
+        self._schedule_processing()
 
     # --- Inputs
 
@@ -207,7 +207,7 @@ class Driver:
             log.debug("%s", error)
         except Exception as error:  # see `fail`
             self.fail(error)
-        self._kick()
+        self._schedule_processing()
 
     async def propose(self, command: bytes) -> Any:
         """Replicate a command and apply it. Returns its result.
@@ -218,7 +218,7 @@ class Driver:
             raise NotLeader(self.core.leader)
         future: asyncio.Future[Any] = self._loop.create_future()
         self._waiting_proposals.append(_Proposal(command, future))
-        self._kick()
+        self._schedule_processing()
         return await future
 
     async def read_barrier(self) -> None:
@@ -232,7 +232,7 @@ class Driver:
         number = self._read_number
         self.core.read_index(number, self._clock.monotonic_ns())
         self._reads[number] = future
-        self._kick()
+        self._schedule_processing()
         try:
             await future
         finally:
@@ -256,7 +256,7 @@ class Driver:
     def change_configuration(self, change: ConfigurationChange) -> int:
         """Propose a configuration change, and return its log index. Raises ProposalRefused."""
         index = self.core.propose_configuration(change, self._clock.monotonic_ns())
-        self._kick()
+        self._schedule_processing()
         return index
 
     async def commit_configuration(self, change: ConfigurationChange) -> None:
@@ -267,16 +267,16 @@ class Driver:
         self._proposed[index] = (self.core.term, self._clock.monotonic_ns(), future)
         await future
 
-    def assert_configuration(self) -> None:
+    def replicate_forced_configuration(self) -> None:
         """Replicate the configuration that an operator forced with `peers.json`. Raises ProposalRefused."""
         self.core.assert_configuration(self._clock.monotonic_ns())
-        self._kick()
+        self._schedule_processing()
 
     def transfer_leadership(self, target: str | None = None) -> None:
         """Start a leadership transfer to `target`, or to the most up-to-date voter. Raises
         ProposalRefused."""
         self.core.transfer_leadership(target, self._clock.monotonic_ns())
-        self._kick()
+        self._schedule_processing()
 
     async def transfer_ended(self) -> None:
         """Wait until this server has stepped down or has abandoned the leadership transfer."""
@@ -286,13 +286,13 @@ class Driver:
     def bootstrap(self, configuration: Configuration) -> None:
         """Start a new cluster. Raises ConfigurationChangeRefused if this server already has one."""
         self.core.bootstrap(configuration)
-        self._kick()
+        self._schedule_processing()
 
     # --- The core's effects
 
-    def _kick(self) -> None:
-        if not self._kicked and not self.failed.done():
-            self._kicked = True
+    def _schedule_processing(self) -> None:
+        if not self._is_scheduled and not self.failed.done():
+            self._is_scheduled = True
             self._loop.call_soon(self._process)
 
     def _tick(self) -> None:
@@ -301,43 +301,43 @@ class Driver:
         self._process()
 
     def _process(self) -> None:
-        self._kicked = False
+        self._is_scheduled = False
         if self.failed.done():
             return
         try:
-            self._serve_core()
-            self._notice_changes()
+            self._step_core()
+            self._notify_observers()
         except Exception as error:  # see `fail`
             self.fail(error)
             return
         self._set_timer()
 
-    def _serve_core(self) -> None:
+    def _step_core(self) -> None:
         now_ns = self._clock.monotonic_ns()
         if now_ns >= self.core.deadline_ns:
             self.core.tick(now_ns)
         if self._waiting_proposals and (
-            not self._writing or now_ns - self._writing_since_ns >= WRITER_PATIENCE_NS
+            not self._writing or now_ns - self._writing_since_ns >= PROPOSAL_DELAY_NS_MAX
         ):
             self._propose_waiting(now_ns)
         effects = self.core.take()
         if effects:
-            self._carry_out(effects)
+            self._execute_effects(effects)
 
-    def _carry_out(self, effects: Effects) -> None:
+    def _execute_effects(self, effects: Effects) -> None:
         for message in effects.send_now:
             self._send(message)
         self.counts.messages_sent += len(effects.send_now)
         if effects.must_sync or effects.send_after_sync:
-            self._hand_to_writer(_Write(effects))
+            self._hand_to_writer(_WriteJob(effects))
         self._apply(effects)
         for number in effects.reads_failed:
             self._fail_read(number)
         for number, index in effects.reads:
             heapq.heappush(self._unapplied_reads, (index, number))
-        self._answer_reads()
+        self._complete_reads()
 
-    def _answer_reads(self) -> None:
+    def _complete_reads(self) -> None:
         """Complete the read barriers whose index has been applied."""
         while self._unapplied_reads and self._unapplied_reads[0][0] <= self.machine.last_applied:
             index, number = heapq.heappop(self._unapplied_reads)
@@ -363,19 +363,19 @@ class Driver:
             log.info("restoring a snapshot at index %d", effects.snapshot.index)
             if self._catching_up is not None:
                 self._catching_up.cancel()
-                self._held.clear()  # the snapshot covers these entries
+                self._backlog.clear()  # the snapshot covers these entries
             self._catching_up = self._loop.create_task(self._restore(effects.snapshot))
         if self._catching_up is not None:
-            self._held.extend(effects.apply)
+            self._backlog.extend(effects.apply)
         elif effects.apply:
-            self._apply_or_hold(effects.apply)
+            self._apply_or_defer(effects.apply)
 
-    def _apply_or_hold(self, entries: Sequence[Entry]) -> None:
+    def _apply_or_defer(self, entries: Sequence[Entry]) -> None:
         """Apply the entries that are quick to apply, and leave the rest to a background task."""
         at_once = size = 0
         if len(entries) <= APPLIED_AT_ONCE:
             for entry in entries:
-                if size >= APPLIED_BYTES_AT_ONCE or self._steps_before(entry) is not None:
+                if size >= APPLIED_BYTES_AT_ONCE or self._preparation_steps(entry) is not None:
                     break
                 self._apply_entry(entry)
                 at_once += 1
@@ -383,10 +383,10 @@ class Driver:
         if at_once:
             self.core.applied(entries[at_once - 1].index)
         if at_once < len(entries):
-            self._held.extend(entries[at_once:])
+            self._backlog.extend(entries[at_once:])
             self._catching_up = self._loop.create_task(self._catch_up())
 
-    def _steps_before(self, entry: Entry) -> Iterator[None] | None:
+    def _preparation_steps(self, entry: Entry) -> Iterator[None] | None:
         return self.machine.prepare(entry.index, entry.data) if entry.kind == EntryKind.COMMAND else None
 
     async def _restore(self, snapshot: Snapshot) -> None:
@@ -407,22 +407,22 @@ class Driver:
         """Apply the backlog of committed entries. Yields to the event loop regularly."""
         entries = size = 0
         try:
-            while self._held:
-                for _ in self._steps_before(self._held[0]) or ():
+            while self._backlog:
+                for _ in self._preparation_steps(self._backlog[0]) or ():
                     await asyncio.sleep(0)
                 if self.failed.done():
                     return
-                entry = self._held.popleft()
+                entry = self._backlog.popleft()
                 self._apply_entry(entry)
                 self.core.applied(entry.index)
                 entries, size = entries + 1, size + len(entry.data)
                 if entries >= APPLIED_AT_ONCE or size >= APPLIED_BYTES_AT_ONCE:
                     entries = size = 0
-                    self._answer_reads()
+                    self._complete_reads()
                     await asyncio.sleep(0)
             self._catching_up = None
-            self._answer_reads()
-            self._kick()
+            self._complete_reads()
+            self._schedule_processing()
             for _ in self.machine.store.forget():
                 await asyncio.sleep(0)
         except Exception as error:  # see `fail`
@@ -447,16 +447,16 @@ class Driver:
         else:
             future.set_exception(LeadershipLost())
 
-    def _notice_changes(self) -> None:
+    def _notify_observers(self) -> None:
         core = self.core
-        before = self._standing
-        standing = (core.role, core.term, core.leader, core.vote)
-        if standing != before:
-            self._standing = standing
-            self._log_standing(before)
+        before = self._election_state
+        election_state = (core.role, core.term, core.leader, core.vote)
+        if election_state != before:
+            self._election_state = election_state
+            self._log_role_change(before)
             if before[0] is Role.LEADER and (core.role is not Role.LEADER or core.term != before[1]):
                 self._led_until_ns = self._clock.monotonic_ns()
-                self._disappoint()
+                self._fail_pending_proposals()
             for callback in self.observers.leadership:
                 callback()
         if self.machine.store.generation != self._known_generation:
@@ -472,7 +472,7 @@ class Driver:
             for callback in self.observers.configuration:
                 callback()
 
-    def _log_standing(self, before: tuple[Role, int, str | None, str | None]) -> None:
+    def _log_role_change(self, before: tuple[Role, int, str | None, str | None]) -> None:
         core = self.core
         if core.role is not before[0]:
             log.info("entering %s state: term %d", core.role.value, core.term)
@@ -484,7 +484,7 @@ class Driver:
             log.info("leader is %s: term %d", core.leader or "unknown", core.term)
             self.counts.leader_changes += core.leader is not None
 
-    def _disappoint(self) -> None:
+    def _fail_pending_proposals(self) -> None:
         """Fail all pending proposals with LeadershipLost, because this server's leadership has ended."""
         for _, _, future in self._proposed.values():
             if not future.done():
@@ -511,7 +511,7 @@ class Driver:
 
     # --- The disk
 
-    def _hand_to_writer(self, write: _Write) -> None:
+    def _hand_to_writer(self, write: _WriteJob) -> None:
         if not self._writing and not write.effects.must_sync and write.passed is None:
             self._send_synced(write.effects)  # nothing to wait for
             return
@@ -520,7 +520,7 @@ class Driver:
             self._writing, self._writing_since_ns = True, self._clock.monotonic_ns()
         self._writer_woken.set()
 
-    async def _write(self) -> None:
+    async def _run_writer(self) -> None:
         """Persist the queued writes in order, with one sync per batch. Runs until the driver stops."""
         try:
             while True:
@@ -536,11 +536,11 @@ class Driver:
                             write.passed.set_result(None)
                     self.core.synced(max(w.effects.batch for w in batch), self._clock.monotonic_ns())
                 self._writing = False
-                self._kick()
+                self._schedule_processing()
         except Exception as error:  # see `fail`
             self.fail(error)
 
-    def _take_batch(self) -> list[_Write]:
+    def _take_batch(self) -> list[_WriteJob]:
         """Dequeue the next batch of writes. A received snapshot replaces the log, so it is a batch of its
         own."""
         batch = [self._writes.popleft()]
@@ -548,7 +548,7 @@ class Driver:
             batch.append(self._writes.popleft())
         return batch
 
-    async def _persist(self, batch: list[_Write]) -> None:
+    async def _persist(self, batch: list[_WriteJob]) -> None:
         snapshot = batch[0].effects.snapshot
         if snapshot is not None:
             self._storage.append(batch[0].effects.hard_state, ())
@@ -567,7 +567,7 @@ class Driver:
 
     # --- Taking snapshots
 
-    async def keep_snapshots(self, interval_ns: int, threshold: int) -> None:
+    async def run_snapshot_loop(self, interval_ns: int, threshold: int) -> None:
         """Check every `interval_ns`, and take a snapshot after `threshold` new entries or fewer large
         ones."""
         while True:
@@ -576,7 +576,7 @@ class Driver:
             if entries >= threshold or self._applied_bytes > max(SNAPSHOT_BYTES, self._snapshot_bytes):
                 if sum(map(len, self.machine.store.tables)) >= LARGE_STATE_ROWS:
                     await self._clock.sleep(
-                        until_turn_ns(self.core.id, self.core.configuration, self._clock.wall_ns())
+                        until_snapshot_turn_ns(self.core.id, self.core.configuration, self._clock.wall_ns())
                     )
                 await self.take_snapshot()
 
@@ -592,7 +592,7 @@ class Driver:
         self._applied_bytes = 0
         # Applied entries may not be on this disk yet, and the snapshot must not get ahead of the log.
         passed: asyncio.Future[None] = self._loop.create_future()
-        self._hand_to_writer(_Write(Effects(0), passed))
+        self._hand_to_writer(_WriteJob(Effects(0), passed))
         await passed
         pieces = []
         for piece in view.pieces():

@@ -20,7 +20,7 @@ RAFT: Final = 1
 FRAME_BYTES_MAX = 64 * 1024 * 1024
 """The largest frame. A longer one closes the connection."""
 
-GARBLED = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
+DECODE_ERRORS = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError)
 """The exceptions that decoding arbitrary bytes can raise."""
 
 _LENGTH = struct.Struct(">I")
@@ -28,7 +28,7 @@ _LENGTH = struct.Struct(">I")
 log = logging.getLogger("agent.rpc")
 
 
-class Frames(asyncio.Protocol):
+class FramedConnection(asyncio.Protocol):
     """One end of a framed connection. It calls `received` for each frame, and `lost` once at the end."""
 
     def __init__(self, kind: int | None = None) -> None:
@@ -52,26 +52,26 @@ class Frames(asyncio.Protocol):
         if self.kind is not None:
             self._transport.write(bytes((self.kind,)))
 
-    def opened(self, kind: int) -> None:
+    def on_protocol_byte(self, kind: int) -> None:
         """Handle the peer's protocol byte. Subclasses set `received` and `lost`, or call `reject`."""
 
     def data_received(self, data: bytes) -> None:
         buffer = self._buffer
         if buffer:
             buffer += data
-            del buffer[: self._take_frames(buffer)]
+            del buffer[: self._deliver_frames(buffer)]
         else:
-            taken = self._take_frames(data)
+            taken = self._deliver_frames(data)
             if taken < len(data):
                 buffer += data[taken:]
 
-    def _take_frames(self, data: bytes | bytearray) -> int:
+    def _deliver_frames(self, data: bytes | bytearray) -> int:
         """Deliver the complete frames in `data`, and return the number of bytes consumed."""
         start, size = 0, len(data)
         if self.kind is None:
             self.kind = data[0]
             start = 1
-            self.opened(self.kind)
+            self.on_protocol_byte(self.kind)
         while self._transport is not None and size - start >= _LENGTH.size:
             (length,) = _LENGTH.unpack_from(data, start)
             if length > FRAME_BYTES_MAX:
@@ -130,4 +130,4 @@ def _discard(frame: bytes) -> None:
 
 
 def _do_nothing() -> None:
-    """Do nothing. This is the default for the other callbacks of `Frames`."""
+    """Do nothing. This is the default for the other callbacks of `FramedConnection`."""

@@ -32,7 +32,13 @@ from splitbrain.impl.features import txn
 from splitbrain.impl.features.acl import permissions, visibility
 from splitbrain.impl.features.acl.changes import Link, PutFirstToken, PutPolicy, PutToken, RemoveTokens
 from splitbrain.impl.features.acl.leader_requests import ORDERS, SetToken
-from splitbrain.impl.features.acl.queries import QUERIES, Identity, ResolveToken, identify, is_bootstrapped
+from splitbrain.impl.features.acl.queries import (
+    QUERIES,
+    Identity,
+    ResolveToken,
+    is_bootstrapped,
+    resolve_identity,
+)
 from splitbrain.impl.features.acl.rows import (
     ANONYMOUS_SECRET,
     MANAGEMENT_ID,
@@ -41,9 +47,9 @@ from splitbrain.impl.features.acl.rows import (
     TOKENS,
     Policy,
     Token,
-    token_of,
+    token_by_secret,
 )
-from splitbrain.impl.features.acl.visibility import Case
+from splitbrain.impl.features.acl.visibility import AclContext
 from splitbrain.impl.features.feature import Leader
 from splitbrain.impl.features.query.execution import FindHere
 from splitbrain.impl.features.query.rows import resolve
@@ -55,12 +61,12 @@ from splitbrain.impl.state import Command, Query, Store
 AUTHORITIES_MAX = 1024
 REAP_NS = 1_000_000_000
 REAPED_AT_ONCE = 4096
-KNOWN_MAX = 10 * 1024
+CACHED_TOKENS_MAX = 10 * 1024
 """The capacity of an agent's token cache (Consul: Identities of its cache)."""
 
 NOT_FOUND = "ACL not found"
 NOT_BOOTSTRAPPED = "ACL system must be bootstrapped before making any requests that require authorization"
-NOBODY = Authority((), False, "")
+UNCHECKED = Authority((), False, "")
 
 FOR_PRIMARY = frozenset((*QUERIES, *ORDERS))
 
@@ -72,12 +78,12 @@ log = logging.getLogger("agent.acl")
 Result = TypeVar("Result")
 
 
-class _Known(NamedTuple):
+class _CachedIdentity(NamedTuple):
     identity: Identity
     since_ns: int
 
 
-class Guard:
+class AclGuard:
     """The ACL resolver and enforcer of one agent."""
 
     def __init__(
@@ -96,19 +102,19 @@ class Guard:
         self._request = request
         self._open_to_all = permissions.OPEN.union(open_to_all)
         self._store: Store | None = None
-        self._known: dict[str, _Known] = {}
+        self._cache: dict[str, _CachedIdentity] = {}
         """The token cache, by secret. The most recently fetched token is last."""
         self._recovery = (
             Rule("agent", config.node_name, False, Access.WRITE),
             Rule("node", "", True, Access.READ),
         )
 
-    def serve(self, store: Store) -> None:
+    def use_store(self, store: Store) -> None:
         """Resolve tokens from this server's `store`, if this is the primary datacenter."""
         if self._config.primary_datacenter in ("", self._config.datacenter):
             self._store = store
 
-    async def keep_tokens(self, leader: Leader) -> None:
+    async def maintain_tokens(self, leader: Leader) -> None:
         """Create the built-in policy and tokens, then keep reaping expired tokens. This is a leader duty."""
         if self._store is None:  # only the primary datacenter stores tokens
             return
@@ -122,13 +128,13 @@ class Guard:
             changed = msgspec.structs.replace(management, rules=MANAGEMENT_RULES)
             await leader.apply(PutPolicy(changed))
         first = self._acl.tokens.initial_management
-        if first and token_of(self._store, first) is None:
+        if first and token_by_secret(self._store, first) is None:
             accessor = str(UUID(int=self._ports.random.getrandbits(128), version=4))
             token = Token(accessor, first, "Initial Management Token", created_ns=now_ns)
             # If the ACL system is already bootstrapped, add this as another management token.
             if isinstance(await leader.apply(PutFirstToken(token)), str):
                 await leader.apply(PutToken(token, (Link(MANAGEMENT_ID),), is_new=True))
-        if token_of(self._store, ANONYMOUS_SECRET) is None:
+        if token_by_secret(self._store, ANONYMOUS_SECRET) is None:
             anonymous = Token(ANONYMOUS_ID, ANONYMOUS_SECRET, "Anonymous Token", created_ns=now_ns)
             await leader.apply(PutToken(anonymous, is_new=True))
         while True:
@@ -143,9 +149,9 @@ class Guard:
 
     async def authority(self, secret: str) -> Authority:
         """Return the permissions of a token. Raises RequestFailed if the token is unknown."""
-        return (await self._resolver(secret))()
+        return (await self._make_resolver(secret))()
 
-    async def _resolver(self, secret: str) -> Callable[[], Authority]:
+    async def _make_resolver(self, secret: str) -> Callable[[], Authority]:
         """Return a function that returns the token's current permissions. Both can raise RequestFailed."""
         secret = secret or ANONYMOUS_SECRET
         if secret in ROOTS:
@@ -156,12 +162,12 @@ class Guard:
             return lambda: authority
         if self._store is not None:
             store = self._store
-            return lambda: self._look_up(store, secret)
-        identity = await self._ask(secret)
+            return lambda: self._resolve_locally(store, secret)
+        identity = await self._resolve_remotely(secret)
         return lambda: self._authority_of(identity)
 
-    def _look_up(self, store: Store, secret: str) -> Authority:
-        identity = identify(store, secret, self._config.datacenter)
+    def _resolve_locally(self, store: Store, secret: str) -> Authority:
+        identity = resolve_identity(store, secret, self._config.datacenter)
         if identity is None or 0 < identity.expires_ns < self._ports.clock.wall_ns():
             missing = "" if is_bootstrapped(store) else f"{NOT_BOOTSTRAPPED}: "
             raise RequestFailed(missing + NOT_FOUND, Code.DENIED)
@@ -172,49 +178,49 @@ class Guard:
         if identity is None:
             allows = {"allow": True, "deny": False}.get(self._acl.down_policy, self._acl.default_allows)
             return Authority((), allows, "primary-dc-down")
-        return _authority(identity.rules, self._acl.default_allows, identity.accessor)
+        return _compile_authority(identity.rules, self._acl.default_allows, identity.accessor)
 
-    async def _ask(self, secret: str) -> Identity | None:
+    async def _resolve_remotely(self, secret: str) -> Identity | None:
         """Resolve a token from the cache or from a server. Returns None if the down policy must decide.
 
         Raises RequestFailed if the token does not exist or has expired.
         """
-        known, now_ns = self._known.get(secret), self._ports.clock.monotonic_ns()
+        known, now_ns = self._cache.get(secret), self._ports.clock.monotonic_ns()
         if known is not None and now_ns - known.since_ns < self._acl.token_ttl_ns:
-            return self._unless_expired(known.identity)
+            return self._require_unexpired(known.identity)
         if known is not None and self._acl.down_policy == "async-cache":
-            self._known[secret] = known._replace(since_ns=now_ns)
-            asking = asyncio.get_running_loop().create_task(self._fetch(secret, known))
+            self._cache[secret] = known._replace(since_ns=now_ns)
+            asking = asyncio.get_running_loop().create_task(self._fetch_identity(secret, known))
             asking.add_done_callback(lambda task: task.cancelled() or task.exception())
-            return self._unless_expired(known.identity)
-        return await self._fetch(secret, known)
+            return self._require_unexpired(known.identity)
+        return await self._fetch_identity(secret, known)
 
-    async def _fetch(self, secret: str, known: _Known | None) -> Identity | None:
+    async def _fetch_identity(self, secret: str, known: _CachedIdentity | None) -> Identity | None:
         where = Options(self._config.primary_datacenter, "stale")
         try:
             identity = (await self._request(ResolveToken(secret, self._config.datacenter), where)).result
         except RequestFailed as error:
             log.error("cannot resolve a token: %s", error)
             if known is None or self._acl.down_policy in ("allow", "deny"):
-                self._known.pop(secret, None)
+                self._cache.pop(secret, None)
                 return None
             identity = known.identity
-        self._known.pop(secret, None)
+        self._cache.pop(secret, None)
         if identity is None:
             raise RequestFailed(NOT_FOUND, Code.DENIED)
-        self._known[secret] = _Known(identity, self._ports.clock.monotonic_ns())
-        if len(self._known) > KNOWN_MAX:
-            del self._known[next(iter(self._known))]
-        return self._unless_expired(identity)
+        self._cache[secret] = _CachedIdentity(identity, self._ports.clock.monotonic_ns())
+        if len(self._cache) > CACHED_TOKENS_MAX:
+            del self._cache[next(iter(self._cache))]
+        return self._require_unexpired(identity)
 
-    def _unless_expired(self, identity: Identity) -> Identity:
+    def _require_unexpired(self, identity: Identity) -> Identity:
         if 0 < identity.expires_ns < self._ports.clock.wall_ns():
             raise RequestFailed(NOT_FOUND, Code.DENIED)
         return identity
 
     # --- Authorizing requests on a server
 
-    def routed(self, request: Request[Any], options: Options) -> Options:
+    def route_to_primary(self, request: Request[Any], options: Options) -> Options:
         """Return `options`, redirected to the primary datacenter for requests on tokens, policies and roles.
 
         Raises RequestFailed if a secondary datacenter cannot forward the request.
@@ -228,29 +234,29 @@ class Guard:
             raise RequestFailed("Local tokens are disabled")
         return msgspec.structs.replace(options, datacenter=primary)
 
-    def _case(self, authority: Authority, store: Store) -> Case:
-        return Case(authority, store, self._ports.clock.wall_ns(), self._acl.enable_key_list_policy)
+    def _make_context(self, authority: Authority, store: Store) -> AclContext:
+        return AclContext(authority, store, self._ports.clock.wall_ns(), self._acl.enable_key_list_policy)
 
-    async def permit(self, request: Request[Any], options: Options, store: Store) -> Case | None:
+    async def authorize(self, request: Request[Any], options: Options, store: Store) -> AclContext | None:
         """Authorize a request and return its ACL context, or None if it needs no token.
 
         Raises RequestFailed if permission is denied.
         """
         if type(request) in self._open_to_all:
             return None
-        case = self._case(await self.authority(options.token), store)
-        _permit(request, case)
-        return case
+        context = self._make_context(await self.authority(options.token), store)
+        _authorize(request, context)
+        return context
 
-    async def seen(self, query: Query[Result], options: Options, store: Store) -> Seen:
+    async def filter_query(self, query: Query[Result], options: Options, store: Store) -> FilteredQuery:
         """Wrap a query so that its result is filtered by the caller's permissions. Raises RequestFailed."""
         if isinstance(query, ResolveToken) and query.datacenter != self._config.datacenter:
             abroad = ResolveToken(query.secret, query.datacenter, global_only=True)
-            return Seen(abroad, lambda: self._case(NOBODY, store))
+            return FilteredQuery(abroad, lambda: self._make_context(UNCHECKED, store))
         if type(query) in self._open_to_all:
-            return Seen(query, lambda: self._case(NOBODY, store))
-        resolver = await self._resolver(_token_for(query, store) or options.token)
-        return Seen(query, lambda: self._case(resolver(), store))
+            return FilteredQuery(query, lambda: self._make_context(UNCHECKED, store))
+        resolver = await self._make_resolver(_prepared_query_token(query, store) or options.token)
+        return FilteredQuery(query, lambda: self._make_context(resolver(), store))
 
     async def propose(
         self,
@@ -260,22 +266,22 @@ class Guard:
         propose: Callable[[Command[Result]], Awaitable[Result]],
     ) -> Reply[Any]:
         """Authorize a command, then propose it. Raises RequestFailed and the errors of `propose`."""
-        case = await self.permit(command, options, store)
-        if not isinstance(command, txn.Transaction) or case is None:
+        context = await self.authorize(command, options, store)
+        if not isinstance(command, txn.Transaction) or context is None:
             return Reply(await propose(command))
-        denied = tuple(permissions.failures(command.operations, case))
+        denied = tuple(permissions.denied_operations(command.operations, context))
         if denied:
             return Reply(txn.Outcome(failures=denied))
-        result, filtered = visibility.outcome(await propose(command), case)  # type: ignore[arg-type]
+        result, filtered = visibility.filter_outcome(await propose(command), context)  # type: ignore[arg-type]
         return Reply(result, filtered=filtered)
 
 
-class Seen:
+class FilteredQuery:
     """A query whose result is filtered by the caller's ACL permissions."""
 
-    def __init__(self, query: Query[Any], case: Callable[[], Case]) -> None:
+    def __init__(self, query: Query[Any], context: Callable[[], AclContext]) -> None:
         self._query = query
-        self._case = case
+        self._context = context
         self.filtered = False
         """Whether ACLs removed anything from the last result."""
 
@@ -285,34 +291,34 @@ class Seen:
 
         Raises RequestFailed.
         """
-        return self._case().authority
+        return self._context().authority
 
     def answer(self, store: Store) -> tuple[int, Any]:
         """Authorize and evaluate the query, and return the index and the filtered result. Raises
         RequestFailed."""
-        case = self._case()
-        _permit(self._query, case)
+        context = self._context()
+        _authorize(self._query, context)
         if isinstance(self._query, txn.Read):
-            denied = tuple(permissions.failures(self._query.operations, case))
+            denied = tuple(permissions.denied_operations(self._query.operations, context))
             if denied:
                 return 0, txn.Outcome(failures=denied)
         try:
-            index, result, self.filtered = visibility.answer(self._query, case)
+            index, result, self.filtered = visibility.answer_filtered(self._query, context)
         except Denied as error:
             raise RequestFailed(str(error), Code.DENIED) from None
         return index, result
 
 
-def _permit(request: Request[Any], case: Case) -> None:
-    if case.authority is NOBODY:
+def _authorize(request: Request[Any], context: AclContext) -> None:
+    if context.authority is UNCHECKED:
         return
     try:
-        permissions.permit(request, case)
+        permissions.authorize(request, context)
     except Denied as error:
         raise RequestFailed(str(error), Code.DENIED) from None
 
 
-def _token_for(query: Query[Any], store: Store) -> str:
+def _prepared_query_token(query: Query[Any], store: Store) -> str:
     """Return the token stored with a prepared query, which overrides the caller's, or "" if there is none."""
     if not isinstance(query, FindHere):
         return ""
@@ -324,5 +330,5 @@ def _token_for(query: Query[Any], store: Store) -> str:
 
 
 @lru_cache(AUTHORITIES_MAX)
-def _authority(policies: tuple[str, ...], default_allows: bool, accessor: str) -> Authority:
+def _compile_authority(policies: tuple[str, ...], default_allows: bool, accessor: str) -> Authority:
     return Authority([rule for text in policies for rule in parse(text)], default_allows, accessor)

@@ -38,7 +38,7 @@ async def join_configured(
     left = list(dict.fromkeys(parse_address(text, port) for text in (*once, *retried)))
     while left:
         # Resolve the names on every attempt: their addresses may change.
-        found, errors = await look_up(left)
+        found, errors = await resolve_addresses(left)
         errors |= zip(found, await pool.join(list(found)), strict=True)
         failed = {address: error for address, error in errors.items() if error}
         tries += 1
@@ -62,7 +62,9 @@ async def join_configured(
         left = list(dict.fromkeys(address for address in tried if address in again))
 
 
-async def look_up(addresses: Iterable[Address]) -> tuple[dict[Address, Address], dict[Address, str]]:
+async def resolve_addresses(
+    addresses: Iterable[Address],
+) -> tuple[dict[Address, Address], dict[Address, str]]:
     """Resolve host names. Returns the original address for each IP address, and the error for each
     failure."""
     found: dict[Address, Address] = {}

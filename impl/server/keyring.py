@@ -66,7 +66,7 @@ class PoolKeys:
             try:
                 keyring = Keyring(kept or [given], self._ports.random)
             except KeyRefused as error:
-                raise self._broken(str(error)) from None
+                raise self._file_error(str(error)) from None
             if not kept:
                 await self._write(keyring)
             self._keyring = keyring
@@ -82,10 +82,10 @@ class PoolKeys:
         except (msgspec.MsgspecError, ValueError):
             kept = []
         if not kept:
-            raise self._broken("is not a list of keys in base64")
+            raise self._file_error("is not a list of keys in base64")
         return kept
 
-    def _broken(self, why: str) -> BrokenConfig:
+    def _file_error(self, why: str) -> BrokenConfig:
         where = f"{self._config.data_dir}/{self._file}"
         return BrokenConfig(f"{where}: {why}. Put another agent's file in its place, or remove it")
 
@@ -124,7 +124,7 @@ class PoolKeys:
 
     # --- Keyring queries from other members
 
-    async def answer(self, question: str, payload: bytes) -> KeyReport:
+    async def handle_query(self, question: str, payload: bytes) -> KeyReport:
         """Handle a Serf keyring query: list the keys, or apply one of `keys.CHANGES`."""
         async with self._changing:
             if self._keyring is None:

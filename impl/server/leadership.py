@@ -46,7 +46,7 @@ class Leadership:
         self._duties = tuple(duties)
         self._changed = asyncio.Event()
         driver.observers.leadership.append(self._changed.set)
-        self._task = asyncio.get_running_loop().create_task(self._follow())
+        self._task = asyncio.get_running_loop().create_task(self._supervise_duties())
 
     def close(self) -> None:
         self._task.cancel()
@@ -69,11 +69,11 @@ class Leadership:
     def places(self) -> dict[str, Place]:
         return self._driver.places
 
-    def members_changed(self) -> None:
+    def on_members_changed(self) -> None:
         """Wake the duty that waits for a change in the gossip pool."""
         self._members_changed.set()
 
-    async def members_change(self, timeout_ns: int) -> None:
+    async def wait_for_member_change(self, timeout_ns: int) -> None:
         timer = self.clock.call_at(self.clock.monotonic_ns() + timeout_ns, self._members_changed.set)
         try:
             await self._members_changed.wait()
@@ -88,21 +88,21 @@ class Leadership:
 
     # --- Gaining and losing leadership
 
-    async def _follow(self) -> None:
+    async def _supervise_duties(self) -> None:
         while True:
-            await self._until(leads=True)
+            await self._wait_for_leadership(leads=True)
             try:
                 await self._driver.read_barrier()  # an entry of this term is committed, and applied
             except ProposalRefused:
                 await self.clock.sleep(RETRY_NS)
                 continue
             async with asyncio.TaskGroup() as group:
-                tasks = [group.create_task(self._do(duty)) for duty in self._duties]
-                await self._until(leads=False)
+                tasks = [group.create_task(self._run_duty(duty)) for duty in self._duties]
+                await self._wait_for_leadership(leads=False)
                 for task in tasks:
                     task.cancel()
 
-    async def _until(self, leads: bool) -> None:
+    async def _wait_for_leadership(self, leads: bool) -> None:
         """Wait until this server is the leader or, if not `leads`, until its term ends or a snapshot is
         restored."""
         core, store = self._driver.core, self.store
@@ -111,7 +111,7 @@ class Leadership:
             self._changed.clear()
             await self._changed.wait()
 
-    async def _do(self, duty: Duty) -> None:
+    async def _run_duty(self, duty: Duty) -> None:
         while True:
             try:
                 await duty(self)

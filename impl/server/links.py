@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.raft import Message, ServerId, encode_message
-from splitbrain.impl.server.frames import RAFT, Frames
+from splitbrain.impl.server.frames import RAFT, FramedConnection
 
 MILLISECOND_NS = 1_000_000
 
@@ -29,13 +29,13 @@ WAITING_MAX = 64
 log = logging.getLogger("agent.raft")
 
 
-class Links:
+class RaftLinks:
     """The outgoing Raft connections to all other servers."""
 
     def __init__(self, ports: Ports, address_of: Callable[[ServerId], Address | None]) -> None:
         self._ports = ports
         self._address_of = address_of
-        self._links: dict[ServerId, _Link] = {}
+        self._links: dict[ServerId, _RaftLink] = {}
 
     def send(self, message: Message) -> None:
         """Send a message to its target, without any guarantee of delivery."""
@@ -46,7 +46,7 @@ class Links:
         if link is None or link.address != address:
             if link is not None:
                 link.close()
-            link = self._links[message.target] = _Link(self._ports, address)
+            link = self._links[message.target] = _RaftLink(self._ports, address)
         link.send(encode_message(message))
 
     def close(self) -> None:
@@ -55,13 +55,13 @@ class Links:
         self._links.clear()
 
 
-class _Link:
+class _RaftLink:
     """The outgoing Raft connection to one peer."""
 
     def __init__(self, ports: Ports, address: Address) -> None:
         self.address = address
         self._ports = ports
-        self._frames: Frames | None = None
+        self._frames: FramedConnection | None = None
         self._waiting: list[bytes] = []
         self._connecting: asyncio.Task[None] | None = None
         self._not_before_ns = 0
@@ -80,8 +80,8 @@ class _Link:
             self._waiting.append(payload)
 
     async def _connect(self) -> None:
-        frames = Frames(RAFT)
-        frames.lost = self._lost
+        frames = FramedConnection(RAFT)
+        frames.lost = self._on_lost
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_NS / 1e9):
                 await self._ports.network.connect(lambda: frames, self.address)
@@ -104,7 +104,7 @@ class _Link:
         for payload in waiting:
             frames.send(payload)
 
-    def _lost(self) -> None:
+    def _on_lost(self) -> None:
         self._frames = None
 
     def close(self) -> None:

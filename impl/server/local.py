@@ -32,7 +32,7 @@ from splitbrain.impl.ports import Ports
 from splitbrain.impl.records import Probe, definition_key
 from splitbrain.impl.requests import Code, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
-from splitbrain.impl.server.probes import Judge, ask
+from splitbrain.impl.server.probes import StatusHandler, run_probe
 from splitbrain.impl.state import StateError
 
 FILE = "services"
@@ -41,12 +41,12 @@ FORMAT_VERSION = 1
 SECOND_NS = 1_000_000_000
 INTERVAL_NS = 60 * SECOND_NS
 """The interval between periodic syncs in a small cluster."""
-SMALL = 128
+SMALL_CLUSTER_MEMBERS = 128
 """The number of members above which the sync interval grows."""
 RETRY_NS = 3 * SECOND_NS
 LIMITED_TRIES = 10
-SETTLING_SECONDS = 1.0
-LOOK_NS = SECOND_NS
+SYNC_WAIT_SECONDS = 1.0
+REAP_INTERVAL_NS = SECOND_NS
 """How often to look for services that have been critical for too long."""
 
 
@@ -55,7 +55,7 @@ log = logging.getLogger("agent.local")
 Result = TypeVar("Result")
 
 
-class _Kept(msgspec.Struct, frozen=True):
+class _SavedRegistrations(msgspec.Struct, frozen=True):
     """The registrations that the agent persists."""
 
     services: tuple[Service, ...] = ()
@@ -87,19 +87,19 @@ class Local:
         """The task that runs each check or waits for its TTL, by check id."""
         self._config = config
         self._ports = ports
-        self._ask = request
+        self._rpc = request
         self._members = members
         self._tokens = tokens
-        self._registrars: dict[str, str] = {}
+        self._registration_tokens: dict[str, str] = {}
         """The token of each registration, by `definition_key`."""
         self._changed = asyncio.Event()
         self.next_change = asyncio.Event()
         """An event that each change sets and replaces. A waiter must take it before it reads the state."""
         self._changes = 0
         """The number of local changes so far."""
-        self._told_of = 0
+        self._synced_changes = 0
         """The number of changes that the last sync attempt covered, whether or not it succeeded."""
-        self._told = asyncio.Event()
+        self._sync_finished = asyncio.Event()
         """An event that each sync attempt sets and replaces."""
         self._writing = asyncio.Lock()
         self._restore()
@@ -118,14 +118,14 @@ class Local:
                 definition_key(service): token,
                 **{definition_key(probe): token for probe in wanted.values()},
             }
-            await self._keep(services, {**self._probes, **wanted}, others, registrars=registrars)
+            await self._persist(services, {**self._probes, **wanted}, others, registrars=registrars)
             self.services[service.id] = service
             for id_ in sorted(others):
-                self._drop(id_)
+                self._uninstall_check(id_)
             for probe in wanted.values():
-                self._take(probe)
+                self._install_check(probe)
             self._label_checks(service)
-        self._change()
+        self._mark_changed()
 
     async def deregister(self, id_: str) -> bool:
         """Remove a service and its checks, and return whether it existed. Raises OSError."""
@@ -134,29 +134,29 @@ class Local:
                 return False
             services = {other: one for other, one in self.services.items() if other != id_}
             gone = self._checks_of(id_)
-            await self._keep(services, self._probes, gone)
+            await self._persist(services, self._probes, gone)
             del self.services[id_]
             for check in sorted(gone):
-                self._drop(check)
-        self._change()
+                self._uninstall_check(check)
+        self._mark_changed()
         return True
 
     async def add_check(self, probe: Probe, token: str = "") -> None:
         """Register a check and start it. Raises OSError if it cannot be persisted."""
         async with self._writing:
             probes = {**self._probes, probe.id: probe}
-            await self._keep(self.services, probes, registrars={definition_key(probe): token})
-            self._take(probe)
-        self._change()
+            await self._persist(self.services, probes, registrars={definition_key(probe): token})
+            self._install_check(probe)
+        self._mark_changed()
 
     async def remove_check(self, id_: str) -> bool:
         """Remove a check, and return whether it existed. Raises OSError."""
         async with self._writing:
             if id_ not in self._probes:
                 return False
-            await self._keep(self.services, self._probes, {id_})
-            self._drop(id_)
-        self._change()
+            await self._persist(self.services, self._probes, {id_})
+            self._uninstall_check(id_)
+        self._mark_changed()
         return True
 
     async def redefine(self, config: AgentConfig) -> None:
@@ -171,20 +171,20 @@ class Local:
             checks = {one.id for one in self._config.checks} - probes.keys()
             checks = (checks & self._probes.keys()).union(*map(self._checks_of, services))
             left = {id_: one for id_, one in self.services.items() if id_ not in services}
-            await self._keep({**left, **wanted}, {**self._probes, **probes}, checks, config)
+            await self._persist({**left, **wanted}, {**self._probes, **probes}, checks, config)
             self._config = config
             for id_ in services & self.services.keys():
                 del self.services[id_]
             for id_ in sorted(checks):
-                self._drop(id_)
+                self._uninstall_check(id_)
             self.services |= wanted
             for probe in probes.values():
                 # restarting an unchanged TTL check would extend its TTL
                 if self._probes.get(probe.id) != probe:
-                    self._take(probe)
+                    self._install_check(probe)
             for service in wanted.values():
                 self._label_checks(service)
-        self._change()
+        self._mark_changed()
 
     def _checks_of(self, service: str) -> set[str]:
         return {id_ for id_, probe in self._probes.items() if probe.service_id == service}
@@ -196,16 +196,16 @@ class Local:
                 self.checks[id_], service_name=service.name, service_tags=service.tags
             )
 
-    def hear(self, id_: str, status: str, output: str) -> bool:
+    def update_ttl_check(self, id_: str, status: str, output: str) -> bool:
         """Update a TTL check and restart its timer. Returns False if there is no TTL check with this id."""
         probe = self._probes.get(id_)
         if probe is None or not probe.ttl_ns:
             return False
-        self._note(id_, status, output)
-        self._begin(probe)
+        self._set_status(id_, status, output)
+        self._start_check(probe)
         return True
 
-    async def _keep(
+    async def _persist(
         self,
         services: Mapping[str, Service],
         probes: Mapping[str, Probe],
@@ -219,39 +219,39 @@ class Local:
         """
         config = config or self._config
         defined = {one.id for one in config.services}, {one.id for one in config.checks}
-        kept = _Kept(
+        kept = _SavedRegistrations(
             tuple(one for id_, one in services.items() if id_ not in defined[0]),
             tuple(one for id_, one in probes.items() if id_ not in defined[1] and id_ not in gone),
         )
         known = {*map(definition_key, kept.services), *map(definition_key, kept.probes)}
-        told = {**self._registrars, **(registrars or {})}
-        tokens = {name: token for name, token in told.items() if token and name in known}
+        merged = {**self._registration_tokens, **(registrars or {})}
+        tokens = {name: token for name, token in merged.items() if token and name in known}
         kept = msgspec.structs.replace(kept, tokens=tokens)
         await self._ports.disk.replace(FILE, msgspec.msgpack.encode(add_version(kept, FORMAT_VERSION)))
-        self._registrars = tokens
+        self._registration_tokens = tokens
 
-    def _change(self) -> None:
+    def _mark_changed(self) -> None:
         self._changes += 1
         self._changed.set()
         self.next_change.set()
         self.next_change = asyncio.Event()
 
-    async def settled(self) -> None:
+    async def wait_for_sync(self) -> None:
         """Wait until all local changes are synced, so that the caller finds its registration in the catalog.
 
         Gives up after a failed sync or after a second. The changes are then synced later.
         """
         changes = self._changes
         try:
-            async with asyncio.timeout(SETTLING_SECONDS):
-                while self._told_of < changes:
-                    await self._told.wait()
+            async with asyncio.timeout(SYNC_WAIT_SECONDS):
+                while self._synced_changes < changes:
+                    await self._sync_finished.wait()
         except TimeoutError:
             pass
 
     # --- Checks
 
-    def _take(self, probe: Probe) -> None:
+    def _install_check(self, probe: Probe) -> None:
         old = self.checks.get(probe.id)
         of = self.services.get(probe.service_id)
         # Many clients register the same check at each start. That must not reset its status.
@@ -273,45 +273,49 @@ class Local:
             format_duration(probe.interval_ns) if probe.interval_ns else "",
             format_duration(probe.timeout_ns) if probe.timeout_ns else "",
         )
-        self._begin(probe)
+        self._start_check(probe)
 
-    def _drop(self, id_: str) -> None:
+    def _uninstall_check(self, id_: str) -> None:
         del self._probes[id_], self.checks[id_]
         self._critical_since_ns.pop(id_, None)
         task = self._tasks.pop(id_, None)
         if task is not None:
             task.cancel()
 
-    def _begin(self, probe: Probe) -> None:
+    def _start_check(self, probe: Probe) -> None:
         """Start the task of a check, cancelling any running one."""
         task = self._tasks.pop(probe.id, None)
         if task is not None:
             task.cancel()
-        work = {"ttl": self._await_sign, "maintenance": None}.get(probe.type, self._ask_again_and_again)
-        if probe.script and not self._may_run(probe):  # scripts were enabled when it was registered
-            self._note(probe.id, catalog.CRITICAL, "scripts are not allowed any more (enable_script_checks)")
+        work = {"ttl": self._expire_after_ttl, "maintenance": None}.get(
+            probe.type, self._run_check_periodically
+        )
+        if probe.script and not self._can_run_script(probe):  # scripts were enabled when it was registered
+            self._set_status(
+                probe.id, catalog.CRITICAL, "scripts are not allowed any more (enable_script_checks)"
+            )
             return
         if work is not None:
             self._tasks[probe.id] = asyncio.get_running_loop().create_task(work(probe))
 
-    def _may_run(self, probe: Probe) -> bool:
+    def _can_run_script(self, probe: Probe) -> bool:
         config = self._config
         return config.enable_script_checks or (config.enable_local_script_checks and probe in config.checks)
 
-    async def _await_sign(self, probe: Probe) -> None:
+    async def _expire_after_ttl(self, probe: Probe) -> None:
         await self._ports.clock.sleep(probe.ttl_ns)
-        self._note(probe.id, catalog.CRITICAL, "TTL expired")
+        self._set_status(probe.id, catalog.CRITICAL, "TTL expired")
 
-    async def _ask_again_and_again(self, probe: Probe) -> None:
-        judge = Judge(probe)
+    async def _run_check_periodically(self, probe: Probe) -> None:
+        handler = StatusHandler(probe)
         await self._ports.clock.sleep(self._ports.random.randrange(min(probe.interval_ns, SECOND_NS)))
         while True:
-            found, output = await ask(probe, self._ports)
-            status = judge.hear(found)
-            self._note(probe.id, self.checks[probe.id].status if status is None else status, output)
+            found, output = await run_probe(probe, self._ports)
+            status = handler.record_result(found)
+            self._set_status(probe.id, self.checks[probe.id].status if status is None else status, output)
             await self._ports.clock.sleep(probe.interval_ns)
 
-    def _note(self, id_: str, status: str, output: str) -> None:
+    def _set_status(self, id_: str, status: str, output: str) -> None:
         old = self.checks[id_]
         self.checks[id_] = msgspec.structs.replace(old, status=status, output=output)
         if status != catalog.CRITICAL:
@@ -320,12 +324,12 @@ class Local:
             self._critical_since_ns.setdefault(id_, self._ports.clock.monotonic_ns())
         if status != old.status:
             log.info("check %s is %s: %s", id_, status, re.sub(r"://[^/\s]*@", "://", output))  # no passwords
-            self._change()
+            self._mark_changed()
 
-    async def drop_what_stays_critical(self) -> None:
+    async def reap_critical_services(self) -> None:
         """Keep deregistering services whose checks stay critical beyond `DeregisterCriticalServiceAfter`."""
         while True:
-            await self._ports.clock.sleep(LOOK_NS)
+            await self._ports.clock.sleep(REAP_INTERVAL_NS)
             now_ns = self._ports.clock.monotonic_ns()
             for id_ in list(self._critical_since_ns):
                 # It may have recovered while an earlier service was being deregistered.
@@ -340,20 +344,20 @@ class Local:
     # --- Syncing to the catalog
 
     def _restore(self) -> None:
-        kept = _Kept()
+        kept = _SavedRegistrations()
         if FILE in self._ports.disk.names():
             try:
-                kept = msgspec.msgpack.decode(self._ports.disk.read(FILE), type=_Kept)
+                kept = msgspec.msgpack.decode(self._ports.disk.read(FILE), type=_SavedRegistrations)
             except msgspec.MsgspecError as error:
                 raise StateError(f"{FILE} in the data directory is damaged: {error}. Remove it") from error
-            self._registrars = dict(kept.tokens)
+            self._registration_tokens = dict(kept.tokens)
             name = self._config.node_name  # the node may have been renamed
             self.services |= {one.id: msgspec.structs.replace(one, node=name) for one in kept.services}
         self.services |= {one.id: one for one in self._config.services}
         for probe in {one.id: one for one in (*kept.probes, *self._config.checks)}.values():
             # otherwise its service was removed from the configuration
             if probe.service_id in ("", *self.services):
-                self._take(probe)
+                self._install_check(probe)
 
     async def keep_in_sync(self) -> None:
         """Sync the local state to the catalog after each change and periodically, until cancelled."""
@@ -361,7 +365,9 @@ class Local:
         while True:
             self._changed.clear()
             changes = self._changes
-            pause_ns = INTERVAL_NS * (1 + max(0, math.ceil(math.log2(max(1, len(self._members())) / SMALL))))
+            pause_ns = INTERVAL_NS * (
+                1 + max(0, math.ceil(math.log2(max(1, len(self._members())) / SMALL_CLUSTER_MEMBERS)))
+            )
             try:
                 refusals = 0 if await self._sync() else refusals + 1
                 if refusals:  # retry: the catalog may still hold an earlier node of this name
@@ -369,9 +375,9 @@ class Local:
             except RequestFailed as error:
                 log.debug("not in sync with the catalog: %s", error)
                 pause_ns = RETRY_NS
-            self._told_of = changes
-            self._told.set()
-            self._told = asyncio.Event()
+            self._synced_changes = changes
+            self._sync_finished.set()
+            self._sync_finished = asyncio.Event()
             pause_ns += self._ports.random.randrange(pause_ns // 4)
             clock = self._ports.clock
             timer = clock.call_at(clock.monotonic_ns() + pause_ns, self._changed.set)
@@ -389,7 +395,7 @@ class Local:
         tries = 0
         while True:
             try:
-                reply: Reply[Result] = await self._ask(request, options)
+                reply: Reply[Result] = await self._rpc(request, options)
                 return reply
             except RequestFailed as error:
                 # Retry here: a restarted sync would spend the refilled rate limit on its first read.
@@ -403,7 +409,7 @@ class Local:
         defined = {*map(definition_key, self._config.services), *map(definition_key, self._config.checks)}
         if definition_key(row) in defined:
             return self._config.definition_tokens.get(definition_key(row)) or self._tokens.registration
-        return self._registrars.get(definition_key(row), "") or self._tokens.default
+        return self._registration_tokens.get(definition_key(row), "") or self._tokens.default
 
     async def _sync(self) -> bool:
         """Make the catalog match the local state, and return whether it accepted everything.
@@ -412,7 +418,7 @@ class Local:
         """
         name = self._config.node_name
         there = (await self._request(catalog.OnNode(name))).result
-        node = catalog.own_node(
+        node = catalog.agent_node(
             self._config.advertise_addr, name, self._config.node_id, self._config.node_meta
         )
         services = (
@@ -429,17 +435,19 @@ class Local:
             # A check of a removed service was deregistered with that service.
             if id_ not in self.checks and check.service_id in ("", *self.services):
                 await self._request(catalog.Deregister(name, "", id_))
-        self._take_tags(services)
+        self._adopt_catalog_tags(services)
         changed = catalog.Register(
             node,
-            tuple(one for one in self.services.values() if not catalog.same(services.get(one.id), one)),
-            tuple(one for one in self.checks.values() if not catalog.same(checks.get(one.id), one)),
-            skip_node_update=there is not None and catalog.same(there.node, node),
+            tuple(
+                one for one in self.services.values() if not catalog.is_same_row(services.get(one.id), one)
+            ),
+            tuple(one for one in self.checks.values() if not catalog.is_same_row(checks.get(one.id), one)),
+            skip_node_update=there is not None and catalog.is_same_row(there.node, node),
         )
         if not (changed.services or changed.checks) and changed.skip_node_update:
             return True
         if not self._config.acl.enabled and not (await self._request(changed)).result:
-            log.info("the catalog has %s of this agent", _names(changed))
+            log.info("the catalog has %s of this agent", _describe_registration(changed))
             return True
         return await self._register_each(changed) and self._config.acl.enabled
 
@@ -469,12 +477,14 @@ class Local:
                 failure = str(error)
             if failure:
                 failures += 1
-                log.warning("the catalog does not take %s of this agent: %s", _names(part), failure)
+                log.warning(
+                    "the catalog does not take %s of this agent: %s", _describe_registration(part), failure
+                )
             else:
-                log.info("the catalog has %s of this agent", _names(part))
+                log.info("the catalog has %s of this agent", _describe_registration(part))
         return not failures
 
-    def _take_tags(self, services: dict[str, Service]) -> None:
+    def _adopt_catalog_tags(self, services: dict[str, Service]) -> None:
         """Adopt the catalog's tags for the services that have `enable_tag_override`."""
         for id_, one in self.services.items():
             if one.enable_tag_override and id_ in services and one.tags != services[id_].tags:
@@ -486,6 +496,6 @@ class Local:
             task.cancel()
 
 
-def _names(part: catalog.Register) -> str:
+def _describe_registration(part: catalog.Register) -> str:
     names = [*(one.name for one in part.services), *(one.name for one in part.checks)]
     return ", ".join(names) or "the node"

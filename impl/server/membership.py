@@ -16,7 +16,7 @@ from typing import Literal
 from uuid import UUID
 
 from splitbrain.impl.config import AgentConfig
-from splitbrain.impl.features.cluster import Autopilot, Configure, Name, cluster
+from splitbrain.impl.features.cluster import Autopilot, Configure, Name, get_cluster
 from splitbrain.impl.features.feature import Leader
 from splitbrain.impl.features.server_tags import ServerInfo, server_info
 from splitbrain.impl.gossip import Member
@@ -28,19 +28,19 @@ from splitbrain.impl.raft import (
     Role,
 )
 from splitbrain.impl.requests import Identity, Inquiry, RequestFailed, Standing
-from splitbrain.impl.server.bootstrap import TURN_NS, Founder
+from splitbrain.impl.server.bootstrap import TURN_NS, Bootstrapper
 from splitbrain.impl.server.driver import Driver
-from splitbrain.impl.server.reconciling import Known, Newcomer, Probation, wanted_change
+from splitbrain.impl.server.reconciling import ClusterView, NonVoterHealth, StabilityTracker, choose_change
 from splitbrain.impl.server.routing import Router
 from splitbrain.impl.server.rpc import ConnectionLost, Unreachable
 
 SECOND_NS = 1_000_000_000
 RECONCILE_INTERVAL_NS = 60 * SECOND_NS
 RETRY_NS = SECOND_NS // 5
-ANSWER_SECONDS = 2.0
+RPC_TIMEOUT_SECONDS = 2.0
 HEARTBEAT_NS = SECOND_NS // 10
-ASK_AGAIN_NS = SECOND_NS // 20
-LOOK_AGAIN_NS = 3 * SECOND_NS
+REMOVAL_POLL_NS = SECOND_NS // 20
+RECHECK_INTERVAL_NS = 3 * SECOND_NS
 """The reconcile interval while gossip and Raft disagree. A refused server may become reachable or be wiped,
 and a silent one may turn out dead."""
 SILENT_NS = 2 * SECOND_NS
@@ -49,7 +49,7 @@ because a new leader may know few members yet."""
 REMOVAL_TIMEOUT_NS = 5 * SECOND_NS
 """How long a leaving server waits for its removal from Raft (Consul: raftRemoveGracePeriod)."""
 
-Obstacle = Literal["unreachable", "mistaken", "foreign"]
+RefusalReason = Literal["unreachable", "mistaken", "foreign"]
 
 log = logging.getLogger("agent.server")
 
@@ -70,7 +70,7 @@ class Identify(Inquiry[Identity], frozen=True, tag="Membership.Identify"):
 
 
 class Membership:
-    """One server's manager of Raft membership. Call `members_changed` after each change in the gossip
+    """One server's manager of Raft membership. Call `on_members_changed` after each change in the gossip
     pool."""
 
     def __init__(
@@ -78,14 +78,14 @@ class Membership:
         config: AgentConfig,
         ports: Ports,
         driver: Driver,
-        founder: Founder,
+        bootstrapper: Bootstrapper,
         router: Router,
         members: Callable[[], Sequence[Member]],
     ) -> None:
         self._config = config
         self._ports = ports
         self._driver = driver
-        self._founder = founder
+        self._bootstrapper = bootstrapper
         self._router = router
         self._members = members
         self._changed = asyncio.Event()
@@ -94,23 +94,23 @@ class Membership:
         self._forgotten: set[str] = set()
         """The ids of the servers that gossip has dropped: reaped long after a failure, or pruned by an
         operator."""
-        self._probation = Probation(0, 0)
-        self._refused: dict[str, Obstacle] = {}
+        self._stability = StabilityTracker(0, 0)
+        self._refused: dict[str, RefusalReason] = {}
         """Why each server was not added, by id. The leader keeps retrying, and logs only a change of
         reason."""
         driver.observers.configuration.append(self._changed.set)
 
-    def members_changed(self) -> None:
-        shown = {info.id for member in self._members() if (info := self._info(member)) is not None}
+    def on_members_changed(self) -> None:
+        shown = {info.id for member in self._members() if (info := self._server_info(member)) is not None}
         self._forgotten = (self._forgotten | self._known) - shown
         self._known = shown
         self._changed.set()
 
-    def _info(self, member: Member) -> ServerInfo | None:
+    def _server_info(self, member: Member) -> ServerInfo | None:
         return server_info(member, self._config.datacenter)
 
-    def _servers(self, status: str) -> list[ServerInfo]:
-        found = [self._info(member) for member in self._members() if member.status == status]
+    def _servers_with_status(self, status: str) -> list[ServerInfo]:
+        found = [self._server_info(member) for member in self._members() if member.status == status]
         return [server for server in found if server is not None]
 
     async def _wait_for_change(self, timeout_ns: int) -> None:
@@ -129,10 +129,10 @@ class Membership:
         """Bootstrap a cluster once `bootstrap_expect` servers are alive. Returns early if one exists."""
         expect, own_id = self._config.bootstrap_expect, self._config.node_id
         waited = 0
-        await self._founder.go_on()
-        while expect and not self._founder.has_cluster and not self._founder.has_to_be_added:
+        await self._bootstrapper.resume()
+        while expect and not self._bootstrapper.has_cluster and not self._bootstrapper.is_waiting_to_be_added:
             # Servers without `bootstrap_expect` wait to be added.
-            servers = sorted((one for one in self._servers("alive") if one.expect), key=_by_id)
+            servers = sorted((one for one in self._servers_with_status("alive") if one.expect), key=_by_id)
             if len(servers) < expect:
                 await self._wait_for_change(RECONCILE_INTERVAL_NS)
                 continue
@@ -148,9 +148,9 @@ class Membership:
                 await self._ports.clock.sleep(TURN_NS)
                 continue
             waited = 0
-            if await self._founder.propose(servers, expect, self._router, self._ports):
+            if await self._bootstrapper.propose(servers, expect, self._router, self._ports):
                 break
-        if expect and not self._founder.has_cluster:
+        if expect and not self._bootstrapper.has_cluster:
             log.info("there is a cluster already: waiting to be added")
 
     # --- Reconciling, on the leader
@@ -159,24 +159,24 @@ class Membership:
         """Keep the Raft configuration in line with the gossip pool, one change at a time. This is a leader
         duty."""
         core = self._driver.core
-        self._probation = Probation(
+        self._stability = StabilityTracker(
             self._ports.clock.monotonic_ns(), 2 * HEARTBEAT_NS * self._config.raft_multiplier
         )
         forced = core.configuration_is_forced
-        if not cluster(leader.store).id:
+        if not get_cluster(leader.store).id:
             autopilot = Autopilot(*(getattr(self._config, name) for name in Autopilot.__struct_fields__))
             if autopilot != Autopilot(
                 server_stabilization_ns=autopilot.server_stabilization_ns
             ):  # `Name` sets the stabilization time
                 await leader.apply(Configure(autopilot, modify_index=0))
-        if forced or not cluster(leader.store).id:
+        if forced or not get_cluster(leader.store).id:
             name = str(UUID(int=self._ports.random.getrandbits(128), version=4))
             # A lost server may return with entries that the recovery discarded. A new id keeps it out.
             await leader.apply(Name(name, self._config.server_stabilization_ns, forced))
         if forced:
-            self._driver.assert_configuration()
+            self._driver.replicate_forced_configuration()
         while True:
-            change = await self._wanted_change(leader)
+            change = await self._choose_change(leader)
             if change is not None:
                 try:
                     self._driver.change_configuration(change)
@@ -186,62 +186,68 @@ class Membership:
             members = core.configuration.servers
             if change is not None or len(core.configuration.voters) < len(members):
                 pause_ns = RETRY_NS
-            elif {(one.id, one.text) for one in self._servers("alive")} != {
+            elif {(one.id, one.address_text) for one in self._servers_with_status("alive")} != {
                 (one.id, one.address) for one in members
             }:
-                pause_ns = LOOK_AGAIN_NS
+                pause_ns = RECHECK_INTERVAL_NS
             else:
                 pause_ns = RECONCILE_INTERVAL_NS
             await self._wait_for_change(pause_ns)
 
-    async def _wanted_change(self, leader: Leader) -> ConfigurationChange | None:
-        row = cluster(leader.store)
+    async def _choose_change(self, leader: Leader) -> ConfigurationChange | None:
+        row = get_cluster(leader.store)
         configuration = self._driver.core.configuration
-        alive = self._servers("alive")
-        change = wanted_change(
+        alive = self._servers_with_status("alive")
+        change = choose_change(
             configuration,
-            self._what_is_known(alive, row.autopilot),
+            self._build_view(alive, row.autopilot),
             cleans_up=row.autopilot.cleanup_dead_servers,
             voters_min=row.autopilot.min_quorum,
         )
         if change is not None:
             return change
         known = {(one.id, one.address) for one in configuration.servers}
-        strangers = [server for server in alive if (server.id, server.text) not in known]
-        ours = await asyncio.gather(*(self._is_ours(server, row.id) for server in strangers))
+        strangers = [server for server in alive if (server.id, server.address_text) not in known]
+        ours = await asyncio.gather(*(self._can_join(server, row.id) for server in strangers))
         # AddNonvoter does not demote a voter whose address has changed.
         return next(
-            (AddNonvoter(one.id, one.text) for one, is_ours in zip(strangers, ours, strict=True) if is_ours),
+            (
+                AddNonvoter(one.id, one.address_text)
+                for one, is_ours in zip(strangers, ours, strict=True)
+                if is_ours
+            ),
             None,
         )
 
-    def _what_is_known(self, alive: Sequence[ServerInfo], autopilot: Autopilot) -> Known:
+    def _build_view(self, alive: Sequence[ServerInfo], autopilot: Autopilot) -> ClusterView:
         core, now_ns = self._driver.core, self._ports.clock.monotonic_ns()
         here = frozenset(server.id for server in alive)  # perhaps under another name
         heard = {id_ for id_, one in core.progress.items() if now_ns - one.contact_ns <= SILENT_NS}
         answering = {id_ for id_ in heard if core.progress[id_].has_answered}
-        return Known(
+        return ClusterView(
             alive=here,
             heard=frozenset({core.id, *heard}),
             answering=frozenset({core.id, *answering}),
-            failed=frozenset(server.id for server in self._servers("failed")) - here,
-            gone=frozenset({server.id for server in self._servers("left")} | self._forgotten),
-            steady=self._probation.passed(self._newcomers(here, now_ns), autopilot, now_ns),
+            failed=frozenset(server.id for server in self._servers_with_status("failed")) - here,
+            gone=frozenset({server.id for server in self._servers_with_status("left")} | self._forgotten),
+            steady=self._stability.find_promotable(self._non_voter_health(here, now_ns), autopilot, now_ns),
         )
 
-    async def _is_ours(self, server: ServerInfo, own_cluster: str) -> bool:
+    async def _can_join(self, server: ServerInfo, own_cluster: str) -> bool:
         """Return whether a server responds at its address, has the advertised id, and is in no other
         cluster."""
-        told = self._refused.get(server.id) == "foreign"
+        is_reported = self._refused.get(server.id) == "foreign"
         try:
-            async with asyncio.timeout(ANSWER_SECONDS):
-                identity = await self._router.ask(server.address, Identify("" if told else own_cluster))
+            async with asyncio.timeout(RPC_TIMEOUT_SECONDS):
+                identity = await self._router.call_server(
+                    server.address, Identify("" if is_reported else own_cluster)
+                )
         except (Unreachable, ConnectionLost, RequestFailed, TimeoutError) as error:
-            why = f"it cannot be reached at {server.text}: {str(error) or 'no answer'}"
+            why = f"it cannot be reached at {server.address_text}: {str(error) or 'no answer'}"
             return self._refuse(server, "unreachable", why)
         if (identity.id, identity.datacenter) != (server.id, self._config.datacenter):
             return self._refuse(
-                server, "mistaken", f"{server.text} is {identity.id} of {identity.datacenter}"
+                server, "mistaken", f"{server.address_text} is {identity.id} of {identity.datacenter}"
             )
         core = self._driver.core
         if identity.cluster:
@@ -256,18 +262,18 @@ class Membership:
         self._refused.pop(server.id, None)
         return True
 
-    def _refuse(self, server: ServerInfo, obstacle: Obstacle, why: str) -> bool:
+    def _refuse(self, server: ServerInfo, obstacle: RefusalReason, why: str) -> bool:
         if self._refused.get(server.id) != obstacle:
             self._refused[server.id] = obstacle
             log.error("server %s (%s) is not added: %s", server.name, server.id, why)
         return False
 
-    def _newcomers(self, alive: frozenset[str], now_ns: int) -> Iterator[Newcomer]:
+    def _non_voter_health(self, alive: frozenset[str], now_ns: int) -> Iterator[NonVoterHealth]:
         core = self._driver.core
         for server in core.configuration.servers:
             progress = core.progress.get(server.id)
             if not server.voter and progress is not None:
-                yield Newcomer(
+                yield NonVoterHealth(
                     id=server.id,
                     alive=server.id in alive,
                     missing=core.commit_index - progress.match_index if progress.match_index else None,
@@ -298,7 +304,7 @@ class Membership:
         try:
             async with asyncio.timeout(REMOVAL_TIMEOUT_NS / 1e9):
                 while not await self._is_removed():
-                    await self._ports.clock.sleep(ASK_AGAIN_NS)
+                    await self._ports.clock.sleep(REMOVAL_POLL_NS)
         except TimeoutError:
             log.warning("not taken out of the cluster in time: the others still count on this server")
 
@@ -309,15 +315,15 @@ class Membership:
         removes.
         """
         own_id = self._config.node_id
-        others = [server for server in self._servers("alive") if server.id != own_id]
-        answers = await asyncio.gather(*(self._peers_of(server) for server in others))
+        others = [server for server in self._servers_with_status("alive") if server.id != own_id]
+        answers = await asyncio.gather(*(self._fetch_peers(server) for server in others))
         return any(peers and own_id not in peers for peers in answers)
 
-    async def _peers_of(self, server: ServerInfo) -> Sequence[str]:
+    async def _fetch_peers(self, server: ServerInfo) -> Sequence[str]:
         """Return the ids in a server's Raft configuration, or an empty sequence if it does not respond."""
         try:
-            async with asyncio.timeout(ANSWER_SECONDS):
-                return (await self._router.ask(server.address, Identify(""))).peers
+            async with asyncio.timeout(RPC_TIMEOUT_SECONDS):
+                return (await self._router.call_server(server.address, Identify(""))).peers
         except (Unreachable, ConnectionLost, RequestFailed, TimeoutError) as error:
             log.debug("asking %s for its peers: %s", server.name, error)
             return ()

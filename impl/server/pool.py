@@ -40,7 +40,7 @@ EXCHANGES_MAX = 128
 class Pool:
     """The shell that connects an agent's gossip core to the network and the clock.
 
-    It calls `changed` after each change of a member, and `told` with each user event.
+    It calls `changed` after each change of a member, and `on_user_event` with each user event.
     """
 
     def __init__(
@@ -49,7 +49,7 @@ class Pool:
         ports: Ports,
         bind: Address,
         changed: Callable[[], None],
-        told: Callable[[UserEvent], None],
+        on_user_event: Callable[[UserEvent], None],
         name: str,
         pool_keys: PoolKeys,
     ) -> None:
@@ -61,12 +61,12 @@ class Pool:
         self._ports = ports
         self._bind = bind
         self._changed = changed
-        self._told = told
+        self._on_user_event = on_user_event
         self._datagrams: asyncio.DatagramTransport | None = None
         self._listener: Listener | None = None
         self._timer: Timer | None = None
         self._timer_ns = 0
-        self._exchanges: dict[_Exchange, None] = {}
+        self._exchanges: dict[_StreamExchange, None] = {}
         self._joining: dict[Address, list[asyncio.Future[str]]] = {}
         self._asking: dict[int, asyncio.Future[Answers]] = {}
         self._answering: set[asyncio.Task[None]] = set()
@@ -83,10 +83,10 @@ class Pool:
             size = config.packet_bytes_max - OVERHEAD_BYTES
             self.gossip.config = replace(config, packet_bytes_max=size)
         network = self._ports.network
-        self._listener = await network.listen(lambda: _Exchange(self, None), self._bind)
+        self._listener = await network.listen(lambda: _StreamExchange(self, None), self._bind)
         bound = (self._bind[0], self._listener.address[1])
-        self._datagrams = await network.datagrams(lambda: _Datagrams(self), bound)
-        self.settle()
+        self._datagrams = await network.datagrams(lambda: _DatagramProtocol(self), bound)
+        self.process_effects()
 
     def close(self) -> None:
         """Close the sockets without notifying the other members, as a crash would."""
@@ -116,30 +116,30 @@ class Pool:
             self._joining.setdefault(address, []).append(future)
             futures.append(future)
         self.gossip.join(list(addresses), self.now_ns())
-        self.settle()
+        self.process_effects()
         return await asyncio.gather(*futures)
 
     async def leave(self) -> None:
         """Leave the pool gracefully, and wait until the leave has been broadcast."""
         self.gossip.leave(self.now_ns())
-        self.settle()
-        await self.told_all()
+        self.process_effects()
+        await self.wait_for_leave_broadcast()
 
-    async def told_all(self) -> None:
+    async def wait_for_leave_broadcast(self) -> None:
         """Wait until this agent's leave has been broadcast."""
         await asyncio.shield(self._left)
 
     def fire(self, name: str, payload: bytes) -> None:
         """Send a user event to all members, this one included. Raises TooLarge."""
         self.gossip.fire(name, payload, False, self.now_ns())
-        self.settle()
+        self.process_effects()
 
     async def ask(self, name: str, payload: bytes, relay_factor: int) -> Answers:
         """Send a Serf query to all members, and return the responses that arrive in time. Raises TooLarge."""
         question = self.gossip.ask(name, payload, relay_factor, self.now_ns())
         future: asyncio.Future[Answers] = asyncio.get_running_loop().create_future()
         self._asking[question] = future
-        self.settle()
+        self.process_effects()
         try:
             return await future
         finally:
@@ -159,16 +159,16 @@ class Pool:
     def set_tags(self, tags: Mapping[str, str]) -> None:
         """Replace this member's tags, and broadcast the change. Raises TooLarge."""
         self.gossip.set_tags(tags, self.now_ns())
-        self.settle()
+        self.process_effects()
 
     def force_leave(self, name: str, prune: bool) -> bool:
         known = self.gossip.force_leave(name, prune, self.now_ns())
-        self.settle()
+        self.process_effects()
         return known
 
     # --- The core's effects
 
-    def settle(self) -> None:
+    def process_effects(self) -> None:
         """Carry out the core's pending effects, and set its timer. Call this after every input."""
         if self._closed:
             return
@@ -183,15 +183,15 @@ class Pool:
                     members_changed = True
                     self.log.info("member %s %s", effect.member.name, effect.change)
                 case JoinFinished():
-                    self._join_finished(effect)
+                    self._on_join_finished(effect)
                 case LeaveFinished():
                     if not self._left.done():
                         self._left.set_result(None)
                 case UserEvent():
-                    self._told(effect)
+                    self._on_user_event(effect)
                 case Query():
                     if effect.name == keys.LIST or effect.name in keys.CHANGES:
-                        answering = asyncio.get_running_loop().create_task(self._answer_about_keys(effect))
+                        answering = asyncio.get_running_loop().create_task(self._answer_keyring_query(effect))
                         self._answering.add(answering)
                         answering.add_done_callback(self._answering.discard)
                 case Answers():
@@ -216,7 +216,7 @@ class Pool:
     def _tick(self) -> None:
         self._timer, self._timer_ns = None, 0
         self.gossip.tick(self.now_ns())
-        self.settle()
+        self.process_effects()
 
     def _send(self, effect: SendDatagram) -> None:
         if self._datagrams is None or self._datagrams.is_closing():
@@ -226,12 +226,12 @@ class Pool:
         except (OSError, ValueError) as error:  # no route, or a different address family
             self.log.debug("sending to %s:%d: %s", *effect.to, error)
 
-    async def _answer_about_keys(self, query: Query) -> None:
-        report = await self.keys.answer(query.name, query.payload)
+    async def _answer_keyring_query(self, query: Query) -> None:
+        report = await self.keys.handle_query(query.name, query.payload)
         self.gossip.answer(query, keys.encode_report(report), self.now_ns())
-        self.settle()
+        self.process_effects()
 
-    def _join_finished(self, effect: JoinFinished) -> None:
+    def _on_join_finished(self, effect: JoinFinished) -> None:
         waiting = self._joining.get(effect.address)
         if waiting:
             future = waiting.pop(0)
@@ -239,11 +239,11 @@ class Pool:
                 future.set_result(effect.error)
 
     def _open_stream(self, effect: OpenStream) -> None:
-        exchange = _Exchange(self, effect)
+        exchange = _StreamExchange(self, effect)
         self._exchanges[exchange] = None
-        exchange.task = asyncio.get_running_loop().create_task(self._exchange(exchange, effect))
+        exchange.task = asyncio.get_running_loop().create_task(self._run_exchange(exchange, effect))
 
-    async def _exchange(self, exchange: _Exchange, effect: OpenStream) -> None:
+    async def _run_exchange(self, exchange: _StreamExchange, effect: OpenStream) -> None:
         try:
             async with asyncio.timeout(effect.timeout_ns / 1e9):
                 await self._ports.network.connect(lambda: exchange, effect.to)
@@ -256,9 +256,9 @@ class Pool:
         error = exchange.finished.result()
         if error:
             self.gossip.stream_failed(effect.token, error, self.now_ns())
-            self.settle()
+            self.process_effects()
 
-    def exchange_began(self, exchange: _Exchange) -> None:
+    def track_exchange(self, exchange: _StreamExchange) -> None:
         """Track an incoming stream. Over the limit, close the oldest stream of the address that has the most.
 
         Refusing the new stream would let idle connections, which need no key, keep all agents from joining.
@@ -271,11 +271,11 @@ class Pool:
             self.log.warning("closed a stream of %s:%d: %d are open already", *oldest.source, EXCHANGES_MAX)
             oldest.abort()
 
-    def exchange_ended(self, exchange: _Exchange) -> None:
+    def untrack_exchange(self, exchange: _StreamExchange) -> None:
         self._exchanges.pop(exchange, None)
 
 
-class _Datagrams(asyncio.DatagramProtocol):
+class _DatagramProtocol(asyncio.DatagramProtocol):
     """The UDP protocol that decrypts packets and passes them to the gossip core."""
 
     def __init__(self, pool: Pool) -> None:
@@ -288,13 +288,13 @@ class _Datagrams(asyncio.DatagramProtocol):
             self._pool.log.warning("dropped a packet from %s:%d: %s", addr[0], addr[1], error)
             return
         self._pool.gossip.datagram(data, (addr[0], addr[1]), self._pool.now_ns())
-        self._pool.settle()
+        self._pool.process_effects()
 
     def error_received(self, exc: Exception) -> None:
         self._pool.log.debug("datagrams: %s", exc)
 
 
-class _Exchange(asyncio.Protocol):
+class _StreamExchange(asyncio.Protocol):
     """One request and its response over TCP: outgoing if `effect` is given, incoming otherwise."""
 
     def __init__(self, pool: Pool, effect: OpenStream | None) -> None:
@@ -316,7 +316,7 @@ class _Exchange(asyncio.Protocol):
         if self._effect is not None:
             self._transport.write(self._pool.keys.encrypt_stream(self._effect.request))
             return
-        self._pool.exchange_began(self)
+        self._pool.track_exchange(self)
         deadline_ns = self._pool.now_ns() + self._pool.gossip.config.stream_timeout_ns
         self._deadline = self._pool._ports.clock.call_at(deadline_ns, self.abort)
 
@@ -327,7 +327,9 @@ class _Exchange(asyncio.Protocol):
             self._pool.log.warning("malformed stream of %s:%d: %s", *self.source, error)
             if self._effect is None and not self.finished.done():
                 self.end(str(error))
-                self._answer(encode(ErrorReply(str(error))))  # report a missing or wrong key to the peer
+                self._respond_and_close(
+                    encode(ErrorReply(str(error)))
+                )  # report a missing or wrong key to the peer
             else:
                 self.end(str(error))
                 self.abort()
@@ -340,10 +342,10 @@ class _Exchange(asyncio.Protocol):
             self._pool.gossip.stream_reply(self._effect.token, message, now_ns)
         else:
             self.finished.set_result("")
-            self._answer(self._pool.gossip.stream_request(message, self.source, now_ns))
-        self._pool.settle()
+            self._respond_and_close(self._pool.gossip.stream_request(message, self.source, now_ns))
+        self._pool.process_effects()
 
-    def _answer(self, message: bytes) -> None:
+    def _respond_and_close(self, message: bytes) -> None:
         assert self._transport is not None
         if message:
             self._transport.write(self._pool.keys.encrypt_stream(message))
@@ -351,7 +353,7 @@ class _Exchange(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.end(str(exc) if exc else "closed without an answer")
-        self._pool.exchange_ended(self)
+        self._pool.untrack_exchange(self)
         if self._deadline is not None:
             self._deadline.cancel()
 
@@ -359,7 +361,7 @@ class _Exchange(asyncio.Protocol):
         self.end("aborted")
         if self._transport is not None:
             self._transport.abort()
-        self._pool.exchange_ended(self)
+        self._pool.untrack_exchange(self)
 
     def end(self, why: str) -> None:
         """Complete the exchange with the error `why`, unless it has already finished."""

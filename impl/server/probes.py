@@ -38,17 +38,17 @@ OUTPUT_BYTES_MAX = 4096
 REDIRECTS = (301, 302, 303, 307, 308)
 REQUESTS_MAX = 10
 """The most requests that one HTTP check sends, including redirects."""
-END_SECONDS = 1.0
+KILL_WAIT_SECONDS = 1.0
 """How long to wait for a killed script to exit."""
 
-Finding = tuple[str, str]
+CheckResult = tuple[str, str]
 """The status and the output of one run of a check."""
 
 
-async def ask(probe: Probe, ports: Ports) -> Finding:
+async def run_probe(probe: Probe, ports: Ports) -> CheckResult:
     """Run a check once, and return its status and output. A timeout or an error is critical."""
     timeout_ns = probe.timeout_ns or TIMEOUT_NS
-    asking = {"http": _ask_http, "tcp": _ask_tcp, "script": _run_script}[probe.type]
+    asking = {"http": _check_http, "tcp": _check_tcp, "script": _run_script}[probe.type]
     try:
         async with asyncio.timeout(timeout_ns / 1e9):
             return await asking(probe, ports)
@@ -58,18 +58,18 @@ async def ask(probe: Probe, ports: Ports) -> Finding:
         return CRITICAL, f"{probe.http or probe.tcp or ' '.join(probe.script)}: {error}"
 
 
-async def _ask_http(probe: Probe, ports: Ports) -> Finding:
+async def _check_http(probe: Probe, ports: Ports) -> CheckResult:
     step = probe
     for _ in range(REQUESTS_MAX):
-        status, text, location = await _exchange(step, ports)
+        status, text, location = await _send_http_request(step, ports)
         if status not in REDIRECTS or not location or probe.disable_redirects:
             output = f"HTTP {probe.method} {probe.http}: {status} Output: {text}"
             return PASSING if 200 <= status < 300 else WARNING if status == 429 else CRITICAL, output
-        step = _redirected(step, status, location)
+        step = _follow_redirect(step, status, location)
     raise ValueError(f"stopped after {REQUESTS_MAX} redirects")
 
 
-def _redirected(probe: Probe, status: int, location: str) -> Probe:
+def _follow_redirect(probe: Probe, status: int, location: str) -> Probe:
     url = urljoin(probe.http, location)
     if urlsplit(url).hostname != urlsplit(probe.http).hostname:  # headers may hold credentials
         probe = msgspec.structs.replace(probe, header={}, tls_server_name="")
@@ -78,18 +78,18 @@ def _redirected(probe: Probe, status: int, location: str) -> Probe:
     return msgspec.structs.replace(probe, http=url)
 
 
-async def _exchange(probe: Probe, ports: Ports) -> tuple[int, str, str]:
+async def _send_http_request(probe: Probe, ports: Ports) -> tuple[int, str, str]:
     """Send one HTTP request, and return the status, the start of the body, and the Location header."""
     url = urlsplit(probe.http)
     secure = url.scheme == "https"
     host, port = url.hostname or "", url.port or (443 if secure else 80)
-    answer = _Answer(_request(probe, url))
+    answer = _HttpClientProtocol(_encode_request(probe, url))
     tls = None
     if secure:
         context = _tls_context(verify=not probe.tls_skip_verify)
         session = Session(context, server_side=False, server_name=probe.tls_server_name or host)
         tls = TlsProtocol(answer, session, greeting=b"")
-    transport = await ports.network.connect(lambda: tls or answer, await _address(host, port))
+    transport = await ports.network.connect(lambda: tls or answer, await _resolve_address(host, port))
     try:
         if tls is not None:
             await tls.opened
@@ -108,7 +108,7 @@ def _tls_context(*, verify: bool) -> ssl.SSLContext:
     return context
 
 
-def _request(probe: Probe, url: SplitResult) -> bytes:
+def _encode_request(probe: Probe, url: SplitResult) -> bytes:
     path = f"{url.path or '/'}{'?' if url.query else ''}{url.query}"
     credentials = b64encode(unquote_to_bytes(f"{url.username}:{url.password or ''}")).decode()
     given: Mapping[str, tuple[str, ...]] = {
@@ -125,7 +125,7 @@ def _request(probe: Probe, url: SplitResult) -> bytes:
     return "\r\n".join([*lines, "", probe.body]).encode()
 
 
-class _Answer(asyncio.Protocol):
+class _HttpClientProtocol(asyncio.Protocol):
     """A protocol that sends one HTTP request and collects the start of the response."""
 
     def __init__(self, request: bytes) -> None:
@@ -165,14 +165,16 @@ class _Answer(asyncio.Protocol):
             self.done.set_exception(exc or ConnectionResetError("closed without an answer"))
 
 
-async def _ask_tcp(probe: Probe, ports: Ports) -> Finding:
+async def _check_tcp(probe: Probe, ports: Ports) -> CheckResult:
     host, _, port = probe.tcp.rpartition(":")
-    transport = await ports.network.connect(asyncio.Protocol, await _address(host.strip("[]"), int(port)))
+    transport = await ports.network.connect(
+        asyncio.Protocol, await _resolve_address(host.strip("[]"), int(port))
+    )
     transport.abort()
     return PASSING, f"TCP connect {probe.tcp}: Success"
 
 
-async def _address(host: str, port: int) -> Address:
+async def _resolve_address(host: str, port: int) -> Address:
     try:
         ipaddress.ip_address(host)
     except ValueError:
@@ -181,7 +183,7 @@ async def _address(host: str, port: int) -> Address:
     return host, port
 
 
-async def _run_script(probe: Probe, ports: Ports) -> Finding:
+async def _run_script(probe: Probe, ports: Ports) -> CheckResult:
     code, output = await run_program(probe.script)
     return {0: PASSING, 1: WARNING}.get(code, CRITICAL), output
 
@@ -192,7 +194,7 @@ async def run_program(arguments: Sequence[str], stdin: bytes = b"", **variables:
     Cancellation kills the program. Raises OSError if it cannot be started.
     """
     start = asyncio.get_running_loop().subprocess_exec(
-        _Run,
+        _OutputCollector,
         *arguments,
         env=os.environ | variables,
         stdin=asyncio.subprocess.PIPE if stdin else asyncio.subprocess.DEVNULL,
@@ -221,15 +223,15 @@ async def run_program(arguments: Sequence[str], stdin: bytes = b"", **variables:
     return transport.get_returncode() or 0, run.output.decode(errors="replace")
 
 
-async def _kill(transport: asyncio.SubprocessTransport, run: _Run) -> None:
+async def _kill(transport: asyncio.SubprocessTransport, run: _OutputCollector) -> None:
     """Kill a program and all processes that it has started."""
     with contextlib.suppress(ProcessLookupError):
         os.killpg(transport.get_pid(), signal.SIGKILL)
     transport.close()
-    await asyncio.wait([run.over], timeout=END_SECONDS)
+    await asyncio.wait([run.over], timeout=KILL_WAIT_SECONDS)
 
 
-class _Run(asyncio.SubprocessProtocol):
+class _OutputCollector(asyncio.SubprocessProtocol):
     """A protocol that collects the end of a subprocess's output."""
 
     def __init__(self) -> None:
@@ -245,7 +247,7 @@ class _Run(asyncio.SubprocessProtocol):
             self.over.set_result(None)
 
 
-class Judge:
+class StatusHandler:
     """Damping for a flapping check: its status changes only after enough consecutive results.
 
     (Consul: StatusHandler.)
@@ -256,7 +258,7 @@ class Judge:
         self._successes = 0
         self._failures = 0
 
-    def hear(self, status: str) -> str | None:
+    def record_result(self, status: str) -> str | None:
         """Record a result, and return the check's new status, or None if no threshold is reached."""
         probe = self._probe
         if status != CRITICAL:

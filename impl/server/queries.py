@@ -24,7 +24,7 @@ Result = TypeVar("Result")
 Result_co = TypeVar("Result_co", covariant=True)
 
 
-class Answered(Protocol[Result_co]):
+class Evaluable(Protocol[Result_co]):
     """A query that can be evaluated against the store, with or without an ACL filter."""
 
     def answer(self, store: Store) -> tuple[int, Result_co]: ...
@@ -38,31 +38,31 @@ def wait_ns_max(request: Request[Any], options: Options) -> int:
     return longest_ns + longest_ns // JITTER_FRACTION
 
 
-def after_waiting(options: Options, waited_ns: int) -> Options:
+def deduct_wait(options: Options, waited_ns: int) -> Options:
     """Return the options for a retry: a blocking query waits only for its remaining time."""
     if options.min_index == 0:
         return options
     return msgspec.structs.replace(options, wait_ns=max(1, wait_ns(options) - waited_ns))
 
 
-class Queries:
+class QueryExecutor:
     """The executor of one server's queries, for all consistency modes."""
 
     def __init__(self, driver: Driver, ports: Ports) -> None:
         self._driver = driver
         self._ports = ports
 
-    async def answer(self, query: Answered[Result], options: Options) -> Reply[Result]:
+    async def answer(self, query: Evaluable[Result], options: Options) -> Reply[Result]:
         """Evaluate a query, blocking if `options.min_index` is set.
 
         Raises NotLeader on a follower, unless the consistency mode is stale.
         """
         if options.min_index > 0:
             return await self._answer_when_changed(query, options)
-        await self._verify(options)
-        return self._reply(*query.answer(self._driver.machine.store))
+        await self._verify_consistency(options)
+        return self._make_reply(*query.answer(self._driver.machine.store))
 
-    async def _answer_when_changed(self, query: Answered[Result], options: Options) -> Reply[Result]:
+    async def _answer_when_changed(self, query: Evaluable[Result], options: Options) -> Reply[Result]:
         store = self._driver.machine.store
         longest_ns = wait_ns(options)
         longest_ns += self._ports.random.randrange(longest_ns // JITTER_FRACTION + 1)
@@ -73,11 +73,11 @@ class Queries:
         try:
             while True:
                 changed.clear()
-                await self._verify(options)
+                await self._verify_consistency(options)
                 # There is no `await` from here until the watches are set, so no change is missed.
                 (index, result), seen = store.look(query.answer)
                 if index > options.min_index or self._ports.clock.monotonic_ns() >= end_ns:
-                    return self._reply(index, result)
+                    return self._make_reply(index, result)
                 watches = [register(name, changed.set) for register, name in seen]
                 try:
                     await changed.wait()
@@ -87,7 +87,7 @@ class Queries:
         finally:
             timer.cancel()
 
-    async def _verify(self, options: Options) -> None:
+    async def _verify_consistency(self, options: Options) -> None:
         """Verify leadership as far as the consistency mode requires (Consul: rpc.go, consistentRead)."""
         match options.consistency:
             case "stale":
@@ -98,6 +98,6 @@ class Queries:
             case "consistent":
                 await self._driver.read_barrier()
 
-    def _reply(self, index: int, result: Result) -> Reply[Result]:
+    def _make_reply(self, index: int, result: Result) -> Reply[Result]:
         contact_ms = (self._driver.leader_contact_age_ns() or 0) // 1_000_000
         return Reply(result, max(index, 1), self._driver.core.leader is not None, contact_ms)

@@ -69,7 +69,7 @@ class RateLimits:
 
     def admit_own(self, request: Request[Any]) -> None:
         """Count a request that this agent makes. Raises RequestFailed."""
-        if self._config.rpc_rate < 0 or _name(request) in NEVER_LIMITED or self._own.take():
+        if self._config.rpc_rate < 0 or _request_name(request) in NEVER_LIMITED or self._own.take():
             return
         self.counters["consul.client.rpc.exceeded"] += 1
         raise RequestFailed(TOO_MANY_CALLS, Code.RETRY_ELSEWHERE)
@@ -77,7 +77,7 @@ class RateLimits:
     def admit(self, request: Request[Any], role: Role) -> None:
         """Count a request that reaches this server. Raises RequestFailed."""
         mode = self._config.mode
-        if mode == "disabled" or (name := _name(request)).startswith(EXEMPT):
+        if mode == "disabled" or (name := _request_name(request)).startswith(EXEMPT):
             return
         writes = (isinstance(request, CHANGES) and name != "Snapshot.Save") or name == "Internal.EventFire"
         if (self._writes if writes else self._reads).take():
@@ -91,5 +91,5 @@ class RateLimits:
         raise RequestFailed(RETRY_ELSEWHERE, Code.RETRY_ELSEWHERE)
 
 
-def _name(request: Request[Any]) -> str:
+def _request_name(request: Request[Any]) -> str:
     return str(request.__struct_config__.tag)

@@ -22,7 +22,7 @@ from splitbrain.impl.raft.membership import changed
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Known:
+class ClusterView:
     """The leader's view of the servers' health, as sets of server ids."""
 
     alive: frozenset[str]
@@ -40,14 +40,14 @@ class Known:
     """The non-voters that are ready for promotion."""
 
 
-def wanted_change(
-    configuration: Configuration, known: Known, *, cleans_up: bool, voters_min: int
+def choose_change(
+    configuration: Configuration, known: ClusterView, *, cleans_up: bool, voters_min: int
 ) -> ConfigurationChange | None:
     """Return the next configuration change, or None if none is needed or none is safe."""
 
     answering = known.answering - known.failed  # either Raft or gossip may notice a failure first
 
-    def leaves_a_quorum(change: ConfigurationChange) -> bool:
+    def keeps_quorum(change: ConfigurationChange) -> bool:
         voters = changed(configuration, change).voters
         return 2 * sum(voter in answering for voter in voters) > len(voters)
 
@@ -67,11 +67,11 @@ def wanted_change(
         wanted += [RemoveServer(server.id) for server in dead if not server.voter]
         if len(voters) % 2 == 0 and len(voters) > max(2, voters_min):
             wanted += [RemoveServer(server.id) for server in dead if server.voter]
-    return next((change for change in wanted if leaves_a_quorum(change)), None)
+    return next((change for change in wanted if keeps_quorum(change)), None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Newcomer:
+class NonVoterHealth:
     """The health of a server that is not a voter yet."""
 
     id: str
@@ -83,7 +83,7 @@ class Newcomer:
     """The time since the last Raft contact."""
 
 
-class Probation:
+class StabilityTracker:
     """A tracker of how long each non-voter has been healthy during one leader's term."""
 
     def __init__(self, begun_ns: int, heartbeats_ns: int) -> None:
@@ -92,7 +92,9 @@ class Probation:
         self._heartbeats_ns = heartbeats_ns
         self._healthy_since_ns: dict[str, int] = {}
 
-    def passed(self, newcomers: Iterable[Newcomer], autopilot: Autopilot, now_ns: int) -> frozenset[str]:
+    def find_promotable(
+        self, newcomers: Iterable[NonVoterHealth], autopilot: Autopilot, now_ns: int
+    ) -> frozenset[str]:
         """Record the non-voters' health, and return the ids of those that are ready for promotion."""
         needed_ns = autopilot.server_stabilization_ns
         if now_ns - self._begun_ns < needed_ns * 11 // 10:

@@ -33,7 +33,7 @@ FORMAT_VERSION = 1
 log = logging.getLogger("agent.server")
 
 
-class BrokenPeers(StateError):
+class InvalidPeersFile(StateError):
     """An invalid `peers.json`. Nothing on disk has changed."""
 
     def __init__(self, why: str) -> None:
@@ -46,23 +46,23 @@ class _Peer(msgspec.Struct, forbid_unknown_fields=True):
     non_voter: bool = False
 
 
-def _configuration(data: bytes) -> Configuration:
+def _parse_peers(data: bytes) -> Configuration:
     try:
         peers = msgspec.json.decode(data, type=list[_Peer])
         for peer in peers:
             if not is_ip(parse_address(peer.address, 8300)[0]):
-                raise BrokenPeers(f"{peer.address!r} is not an IP address")
+                raise InvalidPeersFile(f"{peer.address!r} is not an IP address")
     except (msgspec.MsgspecError, ValueError) as error:
-        raise BrokenPeers(str(error)) from error
+        raise InvalidPeersFile(str(error)) from error
     servers = tuple(Server(peer.id, peer.address, not peer.non_voter) for peer in peers)
     if len({server.id for server in servers}) < len(servers):
-        raise BrokenPeers("it lists a server twice")
+        raise InvalidPeersFile("it lists a server twice")
     if not any(server.voter for server in servers):
-        raise BrokenPeers("it lists no voter")
+        raise InvalidPeersFile("it lists no voter")
     return Configuration(servers)
 
 
-def _configured(restored: Restored) -> int:
+def _last_configuration_term(restored: Restored) -> int:
     """Return the term of the latest configuration entry, or else the snapshot's term."""
     terms = [entry.term for entry in restored.entries if entry.kind == EntryKind.CONFIGURATION]
     return max(terms, default=0 if restored.snapshot is None else restored.snapshot.term)
@@ -74,11 +74,11 @@ async def recover(disk: Disk, restored: Restored) -> Recovery | None:
     A new `peers.json` is saved as `KEPT` and removed. `restored` is the Raft state from the disk.
     """
     if FILE in disk.names():
-        configuration = _configuration(disk.read(FILE))
+        configuration = _parse_peers(disk.read(FILE))
         recovery = Recovery(first_term(configuration, restored.hard_state.term), configuration)
         if KEPT in disk.names():
             before = msgspec.msgpack.decode(disk.read(KEPT), type=Recovery)
-            if before.configuration == configuration and _configured(restored) <= before.term:
+            if before.configuration == configuration and _last_configuration_term(restored) <= before.term:
                 recovery = before  # the same file was given twice, with no configuration change in between
         kept = msgspec.msgpack.encode(add_version(recovery, FORMAT_VERSION))
         await disk.replace(KEPT, kept)

@@ -11,8 +11,8 @@ Rules (Consul: agent/consul/rpc.go, canRetry)
    only for requests without an effect. A retry starts as soon as the leader or the servers change, or after a
    random pause.
 2. A request with an effect (`has_effect`) is never sent again after its response was lost. It fails with
-   `Code.UNKNOWN`: a 500 whose text does not end in NO_LEADER, NO_SERVERS, NO_PATH or NOBODY_THERE. Those four
-   texts prove that the request had no effect. (Consul resends events, renewals and keyring changes.)
+   `Code.UNKNOWN`: a 500 whose text does not end in NO_LEADER, NO_SERVERS, NO_PATH or NO_REMOTE_SERVER. Those
+   four texts prove that the request had no effect. (Consul resends events, renewals and keyring changes.)
 3. A request that a server has forwarded is answered or refused, never forwarded again.
 4. An error is prefixed with "rpc error making call: " once for each RPC hop.
 5. A command too large for a frame is refused: it could never be replicated, and would block the log.
@@ -36,8 +36,8 @@ import msgspec
 
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import kv, txn
-from splitbrain.impl.features.cluster import cluster
-from splitbrain.impl.features.distances import nearest
+from splitbrain.impl.features.cluster import get_cluster
+from splitbrain.impl.features.distances import datacenters_by_distance
 from splitbrain.impl.features.server_tags import ServerInfo
 from splitbrain.impl.gossip import Gossip
 from splitbrain.impl.ports import Address, Disk, Ports
@@ -53,21 +53,21 @@ from splitbrain.impl.requests import (
     RequestFailed,
     has_effect,
 )
-from splitbrain.impl.server.bootstrap import Founder
+from splitbrain.impl.server.bootstrap import Bootstrapper
 from splitbrain.impl.server.driver import Driver, LeadershipLost
-from splitbrain.impl.server.guard import Guard
+from splitbrain.impl.server.guard import AclGuard
 from splitbrain.impl.server.pool import Pool
-from splitbrain.impl.server.queries import Queries, after_waiting, wait_ns_max
-from splitbrain.impl.server.rpc import Clients, ConnectionLost, Unreachable
+from splitbrain.impl.server.queries import QueryExecutor, deduct_wait, wait_ns_max
+from splitbrain.impl.server.rpc import ConnectionLost, RpcClientPool, Unreachable
 from splitbrain.impl.server.servers import ServerList
-from splitbrain.impl.server.wan import Wan
+from splitbrain.impl.server.wan import WanPool
 from splitbrain.impl.state import Command, Query, encode_command
 from splitbrain.impl.telemetry.samples import Samples
 
 NO_LEADER = "No cluster leader"
 NO_SERVERS = "No known Consul servers"
 NO_PATH = "No path to datacenter"
-NOBODY_THERE = "Remote DC has no server currently reachable"
+NO_REMOTE_SERVER = "Remote DC has no server currently reachable"
 
 RETRY_FRACTION = 16
 """The longest pause between retries is the hold timeout divided by this (Consul: structs.JitterFraction)."""
@@ -86,7 +86,7 @@ log = logging.getLogger("agent.rpc")
 Result = TypeVar("Result")
 
 
-class _TryAgain(Exception):
+class _Retryable(Exception):
     """An attempt failed and is safe to retry. `failure` is raised if no time is left for that."""
 
     def __init__(self, text: str, code: Code = Code.NO_LEADER) -> None:
@@ -94,7 +94,7 @@ class _TryAgain(Exception):
         self.failure = RequestFailed(text, code)
 
 
-class _Silent(_TryAgain):
+class _NoResponse(_Retryable):
     """A server did not respond, so another can be tried at once."""
 
 
@@ -111,19 +111,19 @@ class Router:
         self._config = config
         self._ports = ports
         self._servers = servers
-        self.elsewhere: Wan | None = None
+        self.wan: WanPool | None = None
         self.address_of = address_of
-        self._clients = Clients(ports)
+        self._clients = RpcClientPool(ports)
         self._driver: Driver | None = None
-        self._founder: Founder | None = None
+        self._bootstrapper: Bootstrapper | None = None
         self._pool: Pool | None = None
-        self._queries: Queries | None = None
-        self.guard: Guard | None = None
+        self._queries: QueryExecutor | None = None
+        self.guard: AclGuard | None = None
         """The ACL enforcer; None if ACLs are disabled."""
         self.incompatible: dict[str, str] = {}
         """Why RPCs to a server of another release are impossible, by its id. Raft may still follow that
         server."""
-        self._followed: tuple[str, int, Address] | None = None
+        self._forwarding_to: tuple[str, int, Address] | None = None
         """The id, term and address of the leader that requests were last forwarded to."""
         self._alive: set[Address] = set()
         """The addresses of the servers that gossip reports alive."""
@@ -132,23 +132,23 @@ class Router:
         self.requests = 0
         self.samples = Samples()
 
-    def serve(self, driver: Driver, founder: Founder, pool: Pool) -> None:
+    def become_server(self, driver: Driver, bootstrapper: Bootstrapper, pool: Pool) -> None:
         """Switch to server mode, and handle requests with this Raft driver and LAN pool."""
         self._pool = pool
         self._driver = driver
-        self._founder = founder
-        self._queries = Queries(driver, self._ports)
-        driver.observers.leadership.append(self._leadership_changed)
-        self._wake()
+        self._bootstrapper = bootstrapper
+        self._queries = QueryExecutor(driver, self._ports)
+        driver.observers.leadership.append(self._on_leadership_changed)
+        self._wake_retries()
 
-    def members_changed(self, alive: set[Address], failed: set[Address]) -> None:
+    def on_members_changed(self, alive: set[Address], failed: set[Address]) -> None:
         """Update the addresses of live and failed servers from gossip, and abandon calls to the failed
         ones."""
         for address in sorted(failed - alive):
-            self._clients.give_up(address, 0, f"{address[0]}:{address[1]} has failed and not answered")
+            self._clients.abandon(address, 0, f"{address[0]}:{address[1]} has failed and not answered")
         if alive != self._alive:
             self._alive = alive
-            self._wake()
+            self._wake_retries()
 
     def close(self) -> None:
         self._clients.close()
@@ -157,33 +157,33 @@ class Router:
         """Route a request and return its reply. Raises RequestFailed with Consul's error text."""
         self.requests += 1
         if self.guard is not None and self._config.server:
-            options = self.guard.routed(request, options)
-        reply = await self._hold(request, options)
+            options = self.guard.route_to_primary(request, options)
+        reply = await self._request_with_retries(request, options)
         max_stale_ns = options.max_stale_ns
         if max_stale_ns and reply.last_contact_ms * 1_000_000 > max_stale_ns:
             fresh = msgspec.structs.replace(options, consistency="default", max_stale_ns=0)
-            return await self._hold(request, fresh)
+            return await self._request_with_retries(request, fresh)
         return reply
 
-    async def answer(self, request: Request[Result], options: Options, forwarded: bool) -> Reply[Result]:
+    async def handle_rpc(self, request: Request[Result], options: Options, forwarded: bool) -> Reply[Result]:
         """Handle an RPC from another agent. Raises RequestFailed."""
-        if options.crossed and self._is_elsewhere(options):
+        if options.crossed and self._is_for_other_datacenter(options):
             raise RequestFailed(NO_PATH)
         if not forwarded:
             return await self.request(request, options)
         try:
-            return await self._serve(request, options, forwarded=True)
-        except _TryAgain as error:
+            return await self._handle_on_server(request, options, forwarded=True)
+        except _Retryable as error:
             raise error.failure from None
 
-    async def ask(self, address: Address, inquiry: Inquiry[Result]) -> Result:
+    async def call_server(self, address: Address, inquiry: Inquiry[Result]) -> Result:
         """Send a request to one specific server. Raises Unreachable, ConnectionLost or RequestFailed."""
         reply: Reply[Result] = await self._clients.call(
             address, inquiry, DEFAULT, True, self._config.rpc_client_timeout_ns
         )
         return reply.result
 
-    async def _hold(self, request: Request[Result], options: Options) -> Reply[Result]:
+    async def _request_with_retries(self, request: Request[Result], options: Options) -> Reply[Result]:
         """Retry a request until it is answered or the hold timeout expires."""
         clock = self._ports.clock
         hold_ns = self._config.rpc_hold_timeout_ns
@@ -195,12 +195,12 @@ class Router:
             try:
                 if self._driver is None:
                     if self._config.server:
-                        raise _TryAgain(NO_LEADER)  # this server is still starting
-                    return await self._ask_one_of(self._servers, request, left)
-                if self._is_elsewhere(options):
-                    return await self._ask_elsewhere(request, left)
-                return await self._serve(request, left, forwarded=False)
-            except _TryAgain as error:
+                        raise _Retryable(NO_LEADER)  # this server is still starting
+                    return await self._call_first_server(self._servers, request, left)
+                if self._is_for_other_datacenter(options):
+                    return await self._forward_to_datacenter(request, left)
+                return await self._handle_on_server(request, left, forwarded=False)
+            except _Retryable as error:
                 pause_ns = self._ports.random.randrange(hold_ns // RETRY_FRACTION + 1)
                 # A server that reports "no leader" has held the request itself, and would do so again. The
                 # cap excludes the time that a blocking query waited.
@@ -213,9 +213,9 @@ class Router:
                     await changed.wait()  # already set if the change came during the attempt
             except TimeoutError:
                 pass
-            left = after_waiting(options, clock.monotonic_ns() - began_ns)
+            left = deduct_wait(options, clock.monotonic_ns() - began_ns)
 
-    def _wake(self) -> None:
+    def _wake_retries(self) -> None:
         """Wake all requests that are waiting to retry."""
         self._changed.set()
         self._changed = asyncio.Event()
@@ -229,9 +229,9 @@ class Router:
         return self._driver.core
 
     @property
-    def founder(self) -> Founder:
-        assert self._founder is not None
-        return self._founder
+    def bootstrapper(self) -> Bootstrapper:
+        assert self._bootstrapper is not None
+        return self._bootstrapper
 
     @property
     def driver(self) -> Driver:
@@ -258,23 +258,25 @@ class Router:
     @property
     def pools(self) -> Sequence[Pool]:
         assert self._pool is not None
-        return (self._pool,) if self.elsewhere is None else (self._pool, self.elsewhere.pool)
+        return (self._pool,) if self.wan is None else (self._pool, self.wan.pool)
 
     @property
     def gossip(self) -> Gossip:
         return self.pools[-1].gossip
 
     def datacenters(self) -> Sequence[str]:
-        return nearest(self.gossip, self._config.datacenter)
+        return datacenters_by_distance(self.gossip, self._config.datacenter)
 
     def identity(self) -> Identity:
         """Return this server's id, datacenter, cluster id, Raft peers and era."""
         assert self._driver is not None
-        name = cluster(self._driver.machine.store).id
+        name = get_cluster(self._driver.machine.store).id
         peers = tuple(server.id for server in self.core.configuration.servers)
         return Identity(self._config.node_id, self._config.datacenter, name, peers, self.core.era)
 
-    async def _serve(self, request: Request[Result], options: Options, forwarded: bool) -> Reply[Result]:
+    async def _handle_on_server(
+        self, request: Request[Result], options: Options, forwarded: bool
+    ) -> Reply[Result]:
         assert self._driver is not None
         assert self._queries is not None
         core, guard, store = self._driver.core, self.guard, self._driver.machine.store
@@ -285,10 +287,10 @@ class Router:
                 if core.leader == core.id or (stale and self._driver.leader_contact_age_ns() is not None):
                     if guard is None:
                         return await self._queries.answer(request, options)
-                    seen = await guard.seen(request, options, store)
+                    seen = await guard.filter_query(request, options, store)
                     reply = await self._queries.answer(seen, options)
                     if options.min_index:  # the cached token may have expired while the query blocked
-                        later = await guard.seen(request, options, store)
+                        later = await guard.filter_query(request, options, store)
                         if later.authority is not seen.authority:
                             seen = later
                             at_once = msgspec.structs.replace(options, min_index=0)
@@ -302,15 +304,15 @@ class Router:
                     return await guard.propose(request, options, store, self._propose)
             elif isinstance(request, Inquiry) or core.leader == core.id:
                 if guard is not None:
-                    await guard.permit(request, options, store)
+                    await guard.authorize(request, options, store)
                 return Reply(await request.answer(self))
         except (NotLeader, ProposalRefused):
-            raise _TryAgain(NO_LEADER) from None
+            raise _Retryable(NO_LEADER) from None
         except LeadershipLost as error:
             raise RequestFailed(str(error), Code.UNKNOWN) from error
         if forwarded:
-            raise _TryAgain(NO_LEADER)
-        return await self._ask_the_leader(request, options, core.leader, core.term)
+            raise _Retryable(NO_LEADER)
+        return await self._forward_to_leader(request, options, core.leader, core.term)
 
     async def _propose(self, command: Command[Result]) -> Result:
         assert self._driver is not None
@@ -322,53 +324,53 @@ class Router:
             self.samples[timer, ()].add((self.now_ns() - began_ns) / 1e6)
         return result
 
-    async def _ask_the_leader(
+    async def _forward_to_leader(
         self, request: Request[Result], options: Options, leader: str | None, term: int
     ) -> Reply[Result]:
         address = None if leader is None else self.address_of(leader)
         if leader is None or address is None:
-            raise _TryAgain(NO_LEADER)
+            raise _Retryable(NO_LEADER)
         if leader in self.incompatible:
             raise RequestFailed(f"the leader cannot be asked: {self.incompatible[leader]}")
-        if self._followed != (leader, term, address):
-            self._take_back()
-            self._followed = (leader, term, address)
+        if self._forwarding_to != (leader, term, address):
+            self._abandon_leader_calls()
+            self._forwarding_to = (leader, term, address)
         return await self._call(address, request, options, forwarded=True, term=term)
 
-    def _leadership_changed(self) -> None:
+    def _on_leadership_changed(self) -> None:
         assert self._driver is not None
         core = self._driver.core
-        if self._followed is not None and self._followed[:2] != (core.leader, core.term):
-            self._take_back()
-        self._wake()
+        if self._forwarding_to is not None and self._forwarding_to[:2] != (core.leader, core.term):
+            self._abandon_leader_calls()
+        self._wake_retries()
 
-    def _take_back(self) -> None:
+    def _abandon_leader_calls(self) -> None:
         """Abandon the calls to the previous leader, which was deposed or has a new address."""
-        if self._followed is not None:
-            _, term, address = self._followed
-            self._followed = None
+        if self._forwarding_to is not None:
+            _, term, address = self._forwarding_to
+            self._forwarding_to = None
             why = f"{address[0]}:{address[1]} leads no more and has not answered"
-            self._clients.give_up(address, term, why)
+            self._clients.abandon(address, term, why)
 
     # --- Forwarding to another datacenter
 
-    def _is_elsewhere(self, options: Options) -> bool:
+    def _is_for_other_datacenter(self, options: Options) -> bool:
         return options.datacenter not in ("", self._config.datacenter)
 
-    async def _ask_elsewhere(self, request: Request[Result], options: Options) -> Reply[Result]:
-        servers = None if self.elsewhere is None else self.elsewhere.servers(options.datacenter)
+    async def _forward_to_datacenter(self, request: Request[Result], options: Options) -> Reply[Result]:
+        servers = None if self.wan is None else self.wan.servers(options.datacenter)
         if servers is None:
             raise RequestFailed(NO_PATH)
-        why = NOBODY_THERE
+        why = NO_REMOTE_SERVER
         crossing = msgspec.structs.replace(options, crossed=True)
         for server in list(servers):  # concurrent requests reorder the list
             if server not in servers:
                 continue
             try:
-                return await self._ask_this(server, servers, request, crossing)
-            except _Silent as error:
+                return await self._call_listed_server(server, servers, request, crossing)
+            except _NoResponse as error:
                 why = str(error)
-            except _TryAgain as error:
+            except _Retryable as error:
                 if error.failure.code is Code.BUSY:
                     raise
                 raise error.failure from None  # the remote server has already waited for a leader
@@ -376,29 +378,29 @@ class Router:
 
     # --- Choosing a server, on a client agent or for another datacenter
 
-    async def keep_balanced(self) -> None:
+    async def run_rebalance_loop(self) -> None:
         """Shuffle the server lists periodically, to spread the load. Runs until cancelled."""
         while True:
             await self._ports.clock.sleep(BALANCE_NS + self._ports.random.randrange(BALANCE_NS // 2))
             self._servers.shuffle()
-            if self.elsewhere is not None:
-                self.elsewhere.shuffle()
+            if self.wan is not None:
+                self.wan.shuffle()
 
-    async def _ask_one_of(
+    async def _call_first_server(
         self, servers: ServerList, request: Request[Result], options: Options
     ) -> Reply[Result]:
         server = servers.front()
         if server is None:
             raise RequestFailed(NO_SERVERS)
-        return await self._ask_this(server, servers, request, options)
+        return await self._call_listed_server(server, servers, request, options)
 
-    async def _ask_this(
+    async def _call_listed_server(
         self, server: ServerInfo, servers: ServerList, request: Request[Result], options: Options
     ) -> Reply[Result]:
         try:
             return await self._call(server.address, request, options, forwarded=False)
-        except (_TryAgain, RequestFailed):
-            servers.failed(server)
+        except (_Retryable, RequestFailed):
+            servers.mark_failed(server)
             raise
 
     async def _call(
@@ -410,15 +412,15 @@ class Router:
         try:
             return await self._clients.call(address, request, options, forwarded, timeout_ns, term)
         except Unreachable as error:
-            raise _Silent(f"rpc error getting client: failed to get conn: {error}") from error
+            raise _NoResponse(f"rpc error getting client: failed to get conn: {error}") from error
         except ConnectionLost as error:
             text = f"rpc error making call: {error}"
             if has_effect(request):
                 raise RequestFailed(text, Code.UNKNOWN) from error
-            raise _Silent(text) from error
+            raise _NoResponse(text) from error
         except RequestFailed as error:
             text = f"rpc error making call: {error}"
             limited = Code.RETRY_LATER if forwarded else Code.RETRY_ELSEWHERE
             if error.may_be_tried_again or error.code is limited:
-                raise _TryAgain(text, error.code) from error
+                raise _Retryable(text, error.code) from error
             raise RequestFailed(text, error.code) from error

@@ -31,7 +31,7 @@ from splitbrain.impl.requests import (
     has_effect,
     has_lasting_result,
 )
-from splitbrain.impl.server.frames import FRAME_BYTES_MAX, GARBLED, RPC, Frames
+from splitbrain.impl.server.frames import DECODE_ERRORS, FRAME_BYTES_MAX, RPC, FramedConnection
 from splitbrain.impl.state.result_cache import Remembered
 
 CONNECT_TIMEOUT_NS = 1_000_000_000
@@ -52,11 +52,11 @@ ANSWER_BYTES_MAX = 64 * 1024 * 1024
 UNREAD_BYTES_MAX = 4 * ANSWER_BYTES_MAX
 """The most response bytes that a caller may leave unread before its connection is closed."""
 
-REMEMBERED_MAX = 100
+CACHED_RESULTS_MAX = 100
 """The capacity of the cache of immutable results. A repeated response then needs neither decoding nor a new
 JSON encoding."""
 
-LAST_WORD_NS = 100_000_000
+WRITE_GRACE_NS = 100_000_000
 """How long a write still waits for an abandoned server. A leader that steps down gracefully responds in
 time."""
 
@@ -65,7 +65,7 @@ TOO_MANY_CALLS = "RPC rate limit exceeded"
 
 log = logging.getLogger("agent.rpc")
 
-Answerer = Callable[[Request[Any], Options, bool], Awaitable[Reply[Any]]]
+RpcHandler = Callable[[Request[Any], Options, bool], Awaitable[Reply[Any]]]
 """A handler of incoming RPCs. It takes the request, its options, and whether a server forwarded it. It can
 raise RequestFailed."""
 
@@ -132,23 +132,23 @@ _decode_call = msgspec.msgpack.Decoder(Call | Cancel).decode
 _decode_answer = msgspec.msgpack.Decoder(Answer | Failure | Part).decode
 
 
-class Servant:
+class RpcServer:
     """The server side of one RPC connection."""
 
-    def __init__(self, frames: Frames, decode: Decoder, answer: Answerer) -> None:
+    def __init__(self, frames: FramedConnection, decode: Decoder, answer: RpcHandler) -> None:
         self._frames = frames
         self._decode = decode
         self._answer = answer
         self._outbox = _Outbox(frames)
         self._tasks: dict[int, asyncio.Task[None]] = {}
         """The task of each call in progress, by call id."""
-        frames.received = self._received
-        frames.lost = self._lost
+        frames.received = self._on_frame
+        frames.lost = self._on_lost
 
-    def _received(self, frame: bytes) -> None:
+    def _on_frame(self, frame: bytes) -> None:
         try:
             call = _decode_call(frame)
-        except GARBLED as error:
+        except DECODE_ERRORS as error:
             self._frames.reject(f"not a call: {error}")
             return
         if isinstance(call, Cancel):
@@ -167,14 +167,14 @@ class Servant:
             if len(call.request) > REQUEST_BYTES_MAX:
                 raise msgspec.ValidationError(f"{len(call.request)} bytes; at most {REQUEST_BYTES_MAX}")
             request = self._decode(call.request)
-        except GARBLED as error:
+        except DECODE_ERRORS as error:
             self._frames.send(_encode(Failure(call.id, Code.REFUSED, f"not a request: {error}")))
             return
-        task = asyncio.get_running_loop().create_task(self._serve(call, request))
+        task = asyncio.get_running_loop().create_task(self._handle_call(call, request))
         self._tasks[call.id] = task
         task.add_done_callback(lambda _: self._tasks.pop(call.id))
 
-    async def _serve(self, call: Call, request: Request[Any]) -> None:
+    async def _handle_call(self, call: Call, request: Request[Any]) -> None:
         message: Answer | Failure
         done = has_effect(request)
         """Whether the request has an effect, so that it must not be retried if its response cannot be
@@ -201,7 +201,7 @@ class Servant:
             encoded = _encode(Failure(call.id, Code.UNKNOWN if done else Code.BUSY, why))
         self._outbox.send(call.id, encoded)
 
-    def _lost(self) -> None:
+    def _on_lost(self) -> None:
         # The callers are gone. A proposed command may still be committed, as they must assume.
         for task in self._tasks.values():
             task.cancel()
@@ -210,13 +210,13 @@ class Servant:
 class _Outbox:
     """The send queue for responses. Long responses take turns, and wait for the peer to read."""
 
-    def __init__(self, frames: Frames) -> None:
+    def __init__(self, frames: FramedConnection) -> None:
         self._frames = frames
         self._long: deque[tuple[int, memoryview]] = deque()
         """The call id and the unsent rest of each long response."""
         self._unsent_bytes = 0
         """The total size of the data in `_long`."""
-        frames.writable = self._go_on
+        frames.writable = self._send_parts
 
     @property
     def unread_bytes(self) -> int:
@@ -228,13 +228,13 @@ class _Outbox:
         else:
             self._long.append((call_id, memoryview(answer)))
             self._unsent_bytes += len(answer)
-            self._go_on()
+            self._send_parts()
         if self.unread_bytes > UNREAD_BYTES_MAX:
             self._frames.reject(f"it leaves {self.unread_bytes} bytes of answers unread")
             self._long.clear()
             self._unsent_bytes = 0
 
-    def _go_on(self) -> None:
+    def _send_parts(self) -> None:
         while self._long and self._frames.is_writable:
             call_id, left = self._long.popleft()
             part, left = left[:PART_BYTES], left[PART_BYTES:]
@@ -244,7 +244,7 @@ class _Outbox:
                 self._long.append((call_id, left))
 
 
-class Clients:
+class RpcClientPool:
     """A pool of shared RPC connections to servers, opened on demand.
 
     Calls to a leader use a separate connection for each term. When the term ends, that connection is closed
@@ -253,9 +253,9 @@ class Clients:
 
     def __init__(self, ports: Ports) -> None:
         self._ports = ports
-        self._clients: dict[tuple[Address, int], _Client] = {}
-        self._given_up: dict[_Client, Timer] = {}
-        self._remembered = Remembered(REMEMBERED_MAX)
+        self._clients: dict[tuple[Address, int], _RpcClient] = {}
+        self._abandoned: dict[_RpcClient, Timer] = {}
+        self._result_cache = Remembered(CACHED_RESULTS_MAX)
 
     async def call(
         self,
@@ -272,43 +272,43 @@ class Clients:
         """
         client = self._clients.get((address, term))
         if client is None:
-            client = self._clients[address, term] = _Client(self._ports, address, self._remembered)
+            client = self._clients[address, term] = _RpcClient(self._ports, address, self._result_cache)
         return await client.call(request, options, forwarded, timeout_ns)
 
-    def give_up(self, address: Address, term: int, why: str) -> None:
+    def abandon(self, address: Address, term: int, why: str) -> None:
         """Abandon the connection to a server for a term. Reads fail at once, and writes after
-        `LAST_WORD_NS`."""
+        `WRITE_GRACE_NS`."""
         client = self._clients.pop((address, term), None)
         if client is None:
             return
-        client.take_back(why)
+        client.abandon(why)
         clock = self._ports.clock
-        end_ns = clock.monotonic_ns() + LAST_WORD_NS
-        self._given_up[client] = clock.call_at(end_ns, lambda: self._part(client))
+        end_ns = clock.monotonic_ns() + WRITE_GRACE_NS
+        self._abandoned[client] = clock.call_at(end_ns, lambda: self._close_abandoned(client))
 
-    def _part(self, client: _Client) -> None:
-        del self._given_up[client]
+    def _close_abandoned(self, client: _RpcClient) -> None:
+        del self._abandoned[client]
         client.close()
 
     def close(self) -> None:
-        for timer in self._given_up.values():
+        for timer in self._abandoned.values():
             timer.cancel()
-        for client in (*self._clients.values(), *self._given_up):
+        for client in (*self._clients.values(), *self._abandoned):
             client.close()
         self._clients.clear()
-        self._given_up.clear()
+        self._abandoned.clear()
 
 
-class _Client:
+class _RpcClient:
     """The client side of one RPC connection."""
 
-    def __init__(self, ports: Ports, address: Address, remembered: Remembered) -> None:
+    def __init__(self, ports: Ports, address: Address, result_cache: Remembered) -> None:
         self._ports = ports
-        self._remembered = remembered
+        self._result_cache = result_cache
         self._name = f"{address[0]}:{address[1]}"
         self._address = address
-        self._frames: Frames | None = None
-        self._opening: asyncio.Future[Frames] | None = None
+        self._frames: FramedConnection | None = None
+        self._opening: asyncio.Future[FramedConnection] | None = None
         self._connecting: asyncio.Task[None] | None = None
         self._waiting: dict[int, tuple[Request[Any], asyncio.Future[Reply[Any]]]] = {}
         self._parts: dict[int, bytearray] = {}
@@ -342,19 +342,19 @@ class _Client:
             if self._waiting.pop(call_id, None) is not None:
                 frames.send(_encode(Cancel(call_id)))
 
-    async def _open(self) -> Frames:
+    async def _open(self) -> FramedConnection:
         """Open the connection. All callers share one attempt, and cancelling a caller does not cancel it."""
         if self._opening is None:
             loop = asyncio.get_running_loop()
             self._opening = loop.create_future()
-            self._opening.add_done_callback(_look_at)
+            self._opening.add_done_callback(_retrieve_exception)
             self._connecting = loop.create_task(self._connect(self._opening))
         return await asyncio.shield(self._opening)
 
-    async def _connect(self, opening: asyncio.Future[Frames]) -> None:
-        frames = Frames(RPC)
-        frames.received = self._received
-        frames.lost = self._lost
+    async def _connect(self, opening: asyncio.Future[FramedConnection]) -> None:
+        frames = FramedConnection(RPC)
+        frames.received = self._on_frame
+        frames.lost = self._on_lost
         error = "closed at once"
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_NS / 1e9):
@@ -374,25 +374,25 @@ class _Client:
         else:
             opening.set_exception(Unreachable(f"{self._name}: {error}"))
 
-    def _received(self, frame: bytes) -> None:
+    def _on_frame(self, frame: bytes) -> None:
         try:
             message = _decode_answer(frame)
             if isinstance(message, Part):
-                whole = self._joined(message)
+                whole = self._reassemble(message)
                 if whole is None:
                     return
                 message = _decode_answer(whole)
-            self._answered(message)
-        except GARBLED as error:
+            self._complete_call(message)
+        except DECODE_ERRORS as error:
             assert self._frames is not None
             self._frames.reject(f"not an answer: {error}")
 
-    def _answered(self, message: Answer | Failure | Part) -> None:
+    def _complete_call(self, message: Answer | Failure | Part) -> None:
         request, future = self._waiting.get(message.id, (None, None))
         if request is None or future is None or future.done():
             return  # the call was cancelled or timed out
         if isinstance(message, Answer):
-            result = self._result(request, message.result)
+            result = self._decode_result(request, message.result)
             future.set_result(
                 Reply(result, message.index, message.known_leader, message.last_contact_ms, message.filtered)
             )
@@ -402,13 +402,13 @@ class _Client:
             raise msgspec.ValidationError("a part of a part")
         del self._waiting[message.id]
 
-    def _result(self, request: Request[Any], data: msgspec.Raw) -> Any:
+    def _decode_result(self, request: Request[Any], data: msgspec.Raw) -> Any:
         if not has_lasting_result(type(request)):
             return decode_result(request, data)
         came = bytes(data)
-        return self._remembered.get(_encode(request), came, lambda: decode_result(request, came))
+        return self._result_cache.get(_encode(request), came, lambda: decode_result(request, came))
 
-    def _joined(self, part: Part) -> bytearray | None:
+    def _reassemble(self, part: Part) -> bytearray | None:
         """Buffer one part of a long response, and return the whole response after the last part."""
         if part.id not in self._waiting:
             return None
@@ -418,20 +418,20 @@ class _Client:
             raise msgspec.ValidationError(f"it has more than {ANSWER_BYTES_MAX} bytes")
         return self._parts.pop(part.id) if part.is_last else None
 
-    def _lost(self) -> None:
+    def _on_lost(self) -> None:
         self._frames = None
-        self._fail(lambda request: True, self._end or "EOF")
+        self._fail_calls(lambda request: True, self._end or "EOF")
 
-    def _fail(self, which: Callable[[Request[Any]], bool], why: str) -> None:
+    def _fail_calls(self, which: Callable[[Request[Any]], bool], why: str) -> None:
         for request, future in self._waiting.values():
             if which(request) and not future.done():
                 future.set_exception(ConnectionLost(why))
 
-    def take_back(self, why: str) -> None:
+    def abandon(self, why: str) -> None:
         """Stop sending, and fail all pending calls except the writes, which cannot be retried."""
         self._end = why
         self._stop_opening()
-        self._fail(lambda request: not has_effect(request), why)
+        self._fail_calls(lambda request: not has_effect(request), why)
 
     def _stop_opening(self) -> None:
         opening, self._opening = self._opening, None
@@ -443,10 +443,10 @@ class _Client:
         self._stop_opening()
         if self._frames is not None:
             self._frames.abort()
-        self._lost()
+        self._on_lost()
 
 
-def _look_at(opening: asyncio.Future[Frames]) -> None:
+def _retrieve_exception(opening: asyncio.Future[FramedConnection]) -> None:
     """Retrieve the future's exception, so that asyncio does not log it if all waiters have been cancelled."""
     if not opening.cancelled():
         opening.exception()

@@ -17,8 +17,8 @@ from splitbrain.impl.raft.membership import ERA, recoveries
 from splitbrain.impl.raft.messages import AppendReply
 from splitbrain.impl.server import bootstrap, membership
 from splitbrain.impl.server.driver import Driver
-from splitbrain.impl.server.frames import GARBLED, RAFT, RPC, Frames
-from splitbrain.impl.server.rpc import Answerer, Servant
+from splitbrain.impl.server.frames import DECODE_ERRORS, RAFT, RPC, FramedConnection
+from splitbrain.impl.server.rpc import RpcHandler, RpcServer
 from splitbrain.impl.server.rpc_tls import TLS, is_server
 from splitbrain.impl.state.requests import decoder_of
 from splitbrain.impl.tls.settings import Contexts
@@ -34,7 +34,7 @@ ERA_STEP_MAX = 64
 UNFINISHED_BYTES_MAX = 256 * 1024 * 1024
 """The buffer limit for incomplete frames on all connections. The connection that exceeds it is closed."""
 
-MUCH_UNFINISHED = 1024 * 1024
+BUFFER_CHECK_BYTES = 1024 * 1024
 """The total is checked only when one connection has buffered more than this."""
 
 BETWEEN_SERVERS = (*bootstrap.REQUESTS, *membership.REQUESTS)
@@ -50,11 +50,16 @@ class ServerPort:
     """The listener and its connections. `tls` returns the current certificates, which a reload replaces."""
 
     def __init__(
-        self, config: AgentConfig, ports: Ports, tls: Callable[[], Contexts], driver: Driver, answer: Answerer
+        self,
+        config: AgentConfig,
+        ports: Ports,
+        tls: Callable[[], Contexts],
+        driver: Driver,
+        answer: RpcHandler,
     ) -> None:
         self.tls = tls
-        self.guests = Guests(config.rpc_max_conns_per_client)
-        self.connections: dict[Frames, None] = {}
+        self.connection_limit = Guests(config.rpc_max_conns_per_client)
+        self.connections: dict[FramedConnection, None] = {}
         self._config = config
         self._ports = ports
         self._driver = driver
@@ -80,18 +85,18 @@ class ServerPort:
 
     def connection_opened(self, connection: _Connection, kind: int) -> None:
         """Attach the Raft or RPC handler to a connection, according to its protocol byte `kind`."""
-        is_server = self._may_be_server(connection)
+        is_server = self._has_server_rights(connection)
         if kind == RAFT and not is_server:
             connection.reject("its certificate is not that of a server of this datacenter")
         elif kind == RAFT:
-            connection.received = lambda frame: self._raft_message(connection, frame)
+            connection.received = lambda frame: self._on_raft_frame(connection, frame)
         elif kind == RPC:
             decode = _decode_servers_request if is_server else _decode_request
-            Servant(connection, decode, self._answer)
+            RpcServer(connection, decode, self._answer)
         else:
             connection.reject(f"first byte {kind}: expected {RPC} (RPC) or {RAFT} (Raft)")
 
-    def _may_be_server(self, connection: _Connection) -> bool:
+    def _has_server_rights(self, connection: _Connection) -> bool:
         """Return whether the peer may use Raft and the bootstrap. A client agent's certificate is not
         enough."""
         if not (self.tls().rpc_demanded and self.tls().names_demanded):
@@ -105,14 +110,14 @@ class ServerPort:
     def has_buffer_space(self) -> bool:
         return sum(connection.unfinished_bytes for connection in self.connections) <= UNFINISHED_BYTES_MAX
 
-    def _raft_message(self, connection: _Connection, frame: bytes) -> None:
+    def _on_raft_frame(self, connection: _Connection, frame: bytes) -> None:
         try:
             message = decode_message(frame)
-        except GARBLED as error:
+        except DECODE_ERRORS as error:
             connection.reject(f"not a Raft message: {error}")
             return
         term_max = self._driver.core.term + TERM_STEP_MAX
-        if message.term > term_max and not _begins_an_era(message.term, self._driver.core.term):
+        if message.term > term_max and not _is_after_recovery(message.term, self._driver.core.term):
             if self._driver.core.configuration.get(message.source) is None:
                 connection.reject(f"its term is {message.term}, and ours {self._driver.core.term}")
                 return
@@ -122,20 +127,20 @@ class ServerPort:
         self._driver.receive(message)
 
 
-def _begins_an_era(term: int, own_term: int) -> bool:
+def _is_after_recovery(term: int, own_term: int) -> bool:
     """Return whether `peers.json` recoveries can explain why `term` is so far ahead of `own_term`."""
     far = recoveries(term) - recoveries(own_term)
     return term // ERA != own_term // ERA and far <= ERA_STEP_MAX and term % ERA <= ERA // 2
 
 
-class _Connection(Frames):
+class _Connection(FramedConnection):
     """A connection that another agent opened."""
 
     def __init__(self, port: ServerPort) -> None:
         super().__init__()
         self._port = port
         self._deadline: Timer | None = None
-        self._guest: str | None = None
+        self._counted_address: str | None = None
         """The peer's IP address, if the connection counts toward the limit per client."""
         self.session: Session | None = None
         """The TLS session; None on a plaintext connection."""
@@ -144,12 +149,12 @@ class _Connection(Frames):
         super().connection_made(transport)
         self._deadline = self._port.connection_made(self)
         address = self.peer.rpartition(":")[0]
-        if self._port.guests.admit(address):
-            self._guest = address
+        if self._port.connection_limit.admit(address):
+            self._counted_address = address
         else:
             self.reject("its address has too many connections")
 
-    def opened(self, kind: int) -> None:
+    def on_protocol_byte(self, kind: int) -> None:
         if self._deadline is not None:
             self._deadline.cancel()
         self._port.connection_opened(self, kind)
@@ -162,11 +167,11 @@ class _Connection(Frames):
             elif self._port.tls().rpc_demanded:
                 self.reject("it does not speak TLS, as verify_incoming demands")
         if self.session is not None and self._transport is not None:
-            data = self._decrypted(self.session, data)
+            data = self._decrypt(self.session, data)
         if not data or self._transport is None:
             return
         super().data_received(data)
-        if self.unfinished_bytes > MUCH_UNFINISHED and not self._port.has_buffer_space():
+        if self.unfinished_bytes > BUFFER_CHECK_BYTES and not self._port.has_buffer_space():
             self.reject(f"{self.unfinished_bytes} bytes of a frame have come, and there are too many such")
 
     def _begin_tls(self) -> None:
@@ -177,7 +182,7 @@ class _Connection(Frames):
             self.session = Session(context, server_side=True)
             self._transport = TlsTransport(self._transport, self.session)
 
-    def _decrypted(self, session: Session, data: bytes) -> bytes:
+    def _decrypt(self, session: Session, data: bytes) -> bytes:
         transport = cast(TlsTransport, self._transport)
         try:
             return session.receive(data)
@@ -194,6 +199,6 @@ class _Connection(Frames):
         super().connection_lost(exc)
         if self._deadline is not None:
             self._deadline.cancel()
-        if self._guest is not None:
-            self._port.guests.leave(self._guest)
+        if self._counted_address is not None:
+            self._port.connection_limit.leave(self._counted_address)
         self._port.connection_closed(self)

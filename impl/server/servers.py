@@ -29,7 +29,7 @@ _BUILD_OF_RPC_1 = "1.0.0"
 """Identifies the agents of release ba1630d, which have no `flavor` tag. Consul's builds include a commit."""
 
 
-def tags_of(config: AgentConfig) -> dict[str, str]:
+def common_tags(config: AgentConfig) -> dict[str, str]:
     """Return the tags that this agent advertises in every pool."""
     tags = {
         "role": "consul" if config.server else "node",
@@ -50,7 +50,7 @@ def tags_of(config: AgentConfig) -> dict[str, str]:
 
 def lan_tags(config: AgentConfig) -> dict[str, str]:
     """Return this agent's tags for the LAN pool. A server adds its WAN port."""
-    tags = tags_of(config)
+    tags = common_tags(config)
     if config.server and config.serf_wan_port is not None:
         tags["wan_join_port"] = str(config.serf_wan_port)
     return tags
@@ -70,8 +70,8 @@ def describe_incompatibility(name: str, tags: Mapping[str, str]) -> str:
     return ""
 
 
-def objections(
-    news: Mapping[str, Mapping[str, str]], members: Iterable[Member], datacenter: str
+def rejection_reasons(
+    candidates: Mapping[str, Mapping[str, str]], members: Iterable[Member], datacenter: str
 ) -> Mapping[str, str]:
     """Return why each candidate (tags by name) may not join a LAN pool with `members`, if it may not.
 
@@ -79,7 +79,7 @@ def objections(
     """
     owners = {member.tags.get("id"): member.name for member in members if member.status == "alive"}
     found = {}
-    for name, tags in news.items():
+    for name, tags in candidates.items():
         role, id_ = tags.get("role"), tags.get("id")
         if role not in ("consul", "node"):
             found[name] = f"Member '{name}' is not a Consul agent"
@@ -126,7 +126,7 @@ class ServerList:
         """Reorder the servers at random, so that those that joined late get their share of the load."""
         self._random.shuffle(self._servers)
 
-    def failed(self, server: ServerInfo) -> None:
+    def mark_failed(self, server: ServerInfo) -> None:
         """Move a failed server to the end of the list, if it is still first."""
         if self._servers and self._servers[0].id == server.id:
             self._servers.append(self._servers.pop(0))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from splitbrain.impl.features.catalog import NODES
 from splitbrain.impl.features.kv import PAIRS
-from splitbrain.impl.features.operator import health_of, tolerance
-from splitbrain.impl.features.usage import usage
+from splitbrain.impl.features.operator import failure_tolerance, servers_health
+from splitbrain.impl.features.usage import count_usage
 from splitbrain.impl.http.backend import Agent
 from splitbrain.impl.raft import Role
 from splitbrain.impl.server.driver import Driver
@@ -69,7 +69,7 @@ def gauges(agent: Agent, router: Router, driver: Driver | None) -> dict[str, flo
     if driver is not None:
         core, store = driver.core, driver.machine.store
         leads = core.role is Role.LEADER
-        counted = usage(store)
+        counted = count_usage(store)
         gauges |= {
             "consul.raft.term": float(core.term),
             "consul.raft.commit_index": float(core.commit_index),
@@ -84,12 +84,12 @@ def gauges(agent: Agent, router: Router, driver: Driver | None) -> dict[str, flo
             "consul.session_ttl.active": float(len(driver.signs)),
         }
         if leads:
-            servers = health_of(router)
+            servers = servers_health(router)
             gauges["consul.raft.leader.lastContact"] = (
                 max((one.silent_ns for one in servers), default=0) / 1e6
             )
             gauges["consul.autopilot.healthy"] = float(all(one.healthy for one in servers))
-            gauges["consul.autopilot.failure_tolerance"] = float(tolerance(servers))
+            gauges["consul.autopilot.failure_tolerance"] = float(failure_tolerance(servers))
     return gauges | {alias: gauges[name] for alias, name in GAUGE_ALIASES.items() if name in gauges}
 
 

@@ -24,18 +24,18 @@ from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.server.joining import join_configured
 from splitbrain.impl.server.keyring import PoolKeys
 from splitbrain.impl.server.pool import Pool
-from splitbrain.impl.server.servers import FLAVOR, ServerList, describe_incompatibility, tags_of
+from splitbrain.impl.server.servers import FLAVOR, ServerList, common_tags, describe_incompatibility
 
 SECOND_NS = 1_000_000_000
-LOOK_AGAIN_NS = 60 * SECOND_NS
+FLOOD_INTERVAL_NS = 60 * SECOND_NS
 """How often to look for LAN servers that are missing from the WAN pool (Consul: flood.go)."""
-SOON_NS = SECOND_NS
+FLOOD_RETRY_NS = SECOND_NS
 """The initial backoff after a LAN server could not be joined to the WAN pool."""
 
 log = logging.getLogger("agent.serf.wan")
 
 
-class Wan:
+class WanPool:
     """One server's membership in the WAN pool. It calls `changed` after each change of a member."""
 
     def __init__(
@@ -44,18 +44,18 @@ class Wan:
         ports: Ports,
         gossip: type[Gossip],
         port: int,
-        neighbours: Callable[[], Sequence[Member]],
+        lan_members: Callable[[], Sequence[Member]],
         cluster: Callable[[], str],
         changed: Callable[[], None],
     ) -> None:
-        """Set up the pool. `neighbours` returns the LAN members, and `cluster` the cluster id or ""."""
+        """Set up the pool. `lan_members` returns the LAN members, and `cluster` the cluster id or ""."""
         self._config = config
         self._ports = ports
         self._port = port
-        self._neighbours = neighbours
+        self._lan_members = lan_members
         self._cluster = cluster
         self._changed = changed
-        self._look_again = asyncio.Event()
+        self._flood_requested = asyncio.Event()
         self._servers: dict[str, ServerList] = {}
         """The live servers of each remote datacenter. The list is empty if none is alive."""
         self.failed: set[Address] = set()
@@ -71,15 +71,15 @@ class Wan:
             ),
             ports,
             (config.serf_wan_addr or config.bind_addr, port),
-            self._members_changed,
+            self._on_members_changed,
             lambda event: None,  # user events are local to a datacenter
             "wan",
             PoolKeys(config, ports, "wan"),
         )
-        self.pool.gossip.objections = self._objections
+        self.pool.gossip.objections = self._rejection_reasons
 
     def _tags(self) -> dict[str, str]:
-        return {**tags_of(self._config), "pool": "wan", "cluster": self._cluster()}
+        return {**common_tags(self._config), "pool": "wan", "cluster": self._cluster()}
 
     def members(self) -> list[Member]:
         return self.pool.gossip.members()
@@ -107,7 +107,7 @@ class Wan:
         """The RPC addresses of all live remote servers."""
         return {server.address for servers in self._servers.values() for server in servers}
 
-    def _members_changed(self) -> None:
+    def _on_members_changed(self) -> None:
         alive: dict[str, list[ServerInfo]] = {}
         self.failed = set()
         for member in self.members():
@@ -126,7 +126,7 @@ class Wan:
             self._servers.setdefault(datacenter, ServerList(self._ports.random)).update(servers)
         self._changed()
 
-    def _objections(self, news: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
+    def _rejection_reasons(self, candidates: Mapping[str, Mapping[str, str]]) -> Mapping[str, str]:
         """Return why each candidate (tags by name) may not join the WAN pool, if it may not."""
         clusters: dict[str, set[str]] = {}
         settled: set[tuple[str, str]] = set()
@@ -141,7 +141,7 @@ class Wan:
                     if member.name != self.pool.gossip.name:  # another server with this name is an impostor
                         settled.add((member.name, member.tags.get("id", "")))
         found = {}
-        for name, tags in news.items():
+        for name, tags in candidates.items():
             datacenter, cluster, id_ = (tags.get(key, "") for key in ("dc", "cluster", "id"))
             if tags.get("role") != "consul":
                 found[name] = f"Member '{name}' is not a server"
@@ -165,9 +165,9 @@ class Wan:
 
     # --- Local servers
 
-    def look_again(self) -> None:
-        """Wake `bring_neighbours`, because the LAN members or the cluster id may have changed."""
-        self._look_again.set()
+    def request_flood_join(self) -> None:
+        """Wake `run_flood_join`, because the LAN members or the cluster id may have changed."""
+        self._flood_requested.set()
 
     async def join_configured(self) -> None:
         config = self._config
@@ -181,26 +181,26 @@ class Wan:
             config.retry_max_wan,
         )
 
-    async def bring_neighbours(self) -> None:
+    async def run_flood_join(self) -> None:
         """Keep joining the LAN pool's servers to the WAN pool (Consul's flood join). Runs until cancelled."""
-        pause_ns = SOON_NS
-        told: set[tuple[Address, str]] = set()
+        pause_ns = FLOOD_RETRY_NS
+        logged: set[tuple[Address, str]] = set()
         while True:
             before = self.pool.tags.get("cluster")
             if self._cluster() != before:
                 self.pool.set_tags(self._tags())
                 if not before:
-                    self._complain()
-            missing = self._missing()
+                    self._log_foreign_members()
+            missing = self._find_missing_servers()
             errors = dict(zip(missing, await self.pool.join(missing), strict=True)) if missing else {}
             failed = {(address, error) for address, error in errors.items() if error}
-            for address, error in sorted(failed - told):
+            for address, error in sorted(failed - logged):
                 log.warning("%s:%d is in the LAN pool, and cannot join this one: %s", *address, error)
-            told = failed
-            pause_ns = min(2 * pause_ns, LOOK_AGAIN_NS) if failed else SOON_NS
-            await self._wait(pause_ns if failed else LOOK_AGAIN_NS)
+            logged = failed
+            pause_ns = min(2 * pause_ns, FLOOD_INTERVAL_NS) if failed else FLOOD_RETRY_NS
+            await self._wait_for_flood_request(pause_ns if failed else FLOOD_INTERVAL_NS)
 
-    def _complain(self) -> None:
+    def _log_foreign_members(self) -> None:
         """Log the members of a same-named cluster that were admitted before this cluster had an id."""
         for member in self.members():
             datacenter, cluster = member.tags.get("dc"), member.tags.get("cluster")
@@ -212,7 +212,7 @@ class Wan:
                     datacenter,
                 )
 
-    def _missing(self) -> list[Address]:
+    def _find_missing_servers(self) -> list[Address]:
         """Return the WAN addresses of live LAN servers that this pool does not know.
 
         Members that failed or left are excluded, because they rejoin by themselves.
@@ -220,18 +220,18 @@ class Wan:
         known = {member.name for member in self.members()}
         return [
             (member.address[0], int(port))
-            for member in self._neighbours()
+            for member in self._lan_members()
             if member.status == "alive"
             and f"{member.name}.{self._config.datacenter}" not in known
             and (port := member.tags.get("wan_join_port", "")).isdecimal()
             and 0 < int(port) < 65536
         ]
 
-    async def _wait(self, timeout_ns: int) -> None:
+    async def _wait_for_flood_request(self, timeout_ns: int) -> None:
         clock = self._ports.clock
-        timer = clock.call_at(clock.monotonic_ns() + timeout_ns, self._look_again.set)
+        timer = clock.call_at(clock.monotonic_ns() + timeout_ns, self._flood_requested.set)
         try:
-            await self._look_again.wait()
+            await self._flood_requested.wait()
         finally:
             timer.cancel()
-        self._look_again.clear()
+        self._flood_requested.clear()

@@ -23,7 +23,7 @@ from splitbrain.impl.records import Probe
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server import probes
 from splitbrain.impl.watches.config import HttpHandler, Watch
-from splitbrain.impl.watches.plan import Cursor
+from splitbrain.impl.watches.plan import WatchCursor
 
 log = logging.getLogger("agent.watch")
 
@@ -59,12 +59,12 @@ class Watches:
             await asyncio.wait(tasks)
 
     async def _run(self, watch: Watch) -> None:
-        cursor = Cursor(watch)
+        cursor = WatchCursor(watch)
         while True:
             try:
                 index, body = await self._get(watch, *cursor.request())
                 if cursor.advance(index, body):
-                    await self._handle(
+                    await self._run_handler(
                         watch, str(index), json.dumps(cursor.result, separators=(",", ":")) + "\n"
                     )
             except Exception as error:  # even a bug must not end the watch silently
@@ -96,17 +96,17 @@ class Watches:
             raise RequestFailed(f"{head['status']} ({body.decode(errors='replace')})")
         return index, body
 
-    async def _handle(self, watch: Watch, index: str, data: str) -> None:
+    async def _run_handler(self, watch: Watch, index: str, data: str) -> None:
         if watch.http_handler_config is not None:
-            succeeded, output = await self._call(watch.http_handler_config, index, data)
+            succeeded, output = await self._call_webhook(watch.http_handler_config, index, data)
         else:
-            succeeded, output = await _execute(watch, index, data)
+            succeeded, output = await _run_script_handler(watch, index, data)
         if succeeded:
             log.debug("%s: the handler ran: %s", watch, output)
         else:
             log.error("%s: the handler failed: %s", watch, output)
 
-    async def _call(self, handler: HttpHandler, index: str, data: str) -> tuple[bool, str]:
+    async def _call_webhook(self, handler: HttpHandler, index: str, data: str) -> tuple[bool, str]:
         request = Probe(
             id="",
             name="",
@@ -117,12 +117,12 @@ class Watches:
             timeout_ns=parse_duration(handler.timeout),
             tls_skip_verify=handler.tls_skip_verify,
         )
-        status, output = await probes.ask(request, self._ports)
+        status, output = await probes.run_probe(request, self._ports)
         # A webhook's URL is often a secret, and its response may echo the watched values.
         return status == PASSING, output.partition(f"{handler.path}: ")[2].partition(" Output: ")[0]
 
 
-async def _execute(watch: Watch, index: str, data: str) -> tuple[bool, str]:
+async def _run_script_handler(watch: Watch, index: str, data: str) -> tuple[bool, str]:
     arguments = (watch.args,) if isinstance(watch.args, str) else watch.args
     if watch.handler:
         arguments = (os.environ.get("SHELL") or "/bin/sh", "-c", watch.handler)

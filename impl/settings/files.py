@@ -20,7 +20,7 @@ import msgspec
 from splitbrain.impl.config import BrokenConfig
 from splitbrain.impl.formats import hcl
 from splitbrain.impl.formats.durations import parse_duration
-from splitbrain.impl.settings.keys import KEYS, SECTIONS, Key, Kind, unknown
+from splitbrain.impl.settings.keys import KEYS, SECTIONS, Key, Kind, unknown_key_error
 
 Settings = dict[str, Any]
 
@@ -61,9 +61,9 @@ def parse(data: bytes, source: str, form: str, warnings: list[str]) -> Settings:
     text = _decode(data, source)
     if not text.strip():
         return {}
-    objects = _objects(text, source, form)
+    objects = _parse_objects(text, source, form)
     _check_numbers(objects, source)
-    return checked(objects, source, warnings)
+    return validate(objects, source, warnings)
 
 
 def _decode(data: bytes, source: str) -> str:
@@ -82,7 +82,7 @@ def _decode(data: bytes, source: str) -> str:
         ) from error
 
 
-def _objects(text: str, source: str, form: str) -> dict[str, Any]:
+def _parse_objects(text: str, source: str, form: str) -> dict[str, Any]:
     if form == "hcl":
         try:
             return hcl.parse(text)
@@ -118,15 +118,15 @@ def _check_numbers(objects: dict[str, Any], source: str) -> None:
             raise BrokenConfig(f"{source}: {name}: the number does not fit into 64 bits")
 
 
-def checked(given: dict[str, Any], source: str, warnings: list[str]) -> Settings:
+def validate(given: dict[str, Any], source: str, warnings: list[str]) -> Settings:
     """Validate and flatten a parsed file into settings. Raises BrokenConfig, which lists the problems."""
     settings: Settings = {}
     old: Settings = {}
     """The values of deprecated keys, under their new names. A new key that is given overrides them."""
     wrong: list[str] = []
-    for name, value in _flat(given, "", wrong):
+    for name, value in _flatten(given, "", wrong):
         key = KEYS[name]
-        problem = _problem(key.kind, value)
+        problem = _type_error(key.kind, value)
         if problem and (key.secret or "provider=" in str(value)):  # cloud auto-join has credentials
             problem = f"it is {key.kind.value}"
         if problem:
@@ -144,7 +144,7 @@ def checked(given: dict[str, Any], source: str, warnings: list[str]) -> Settings
     return {**old, **settings}
 
 
-def _flat(given: dict[str, Any], prefix: str, wrong: list[str]) -> Iterator[tuple[str, Any]]:
+def _flatten(given: dict[str, Any], prefix: str, wrong: list[str]) -> Iterator[tuple[str, Any]]:
     """Yield each known key of nested objects with its value, and append errors for the rest to `wrong`."""
     for name, value in given.items():
         path = prefix + name
@@ -154,35 +154,35 @@ def _flat(given: dict[str, Any], prefix: str, wrong: list[str]) -> Iterator[tupl
         if value is None or len(wrong) >= _PROBLEMS_MAX:
             continue
         if key is None and path not in SECTIONS:
-            wrong.append(unknown((prefix + name)[:100]))
+            wrong.append(unknown_key_error((prefix + name)[:100]))
         elif key is None:
-            inner = _single(value)
+            inner = _unwrap_single(value)
             if isinstance(inner, dict):
-                yield from _flat(inner, f"{path}.", wrong)
+                yield from _flatten(inner, f"{path}.", wrong)
             else:
-                shown = "it" if path.startswith("acl") else _short(value)  # it may be a token
+                shown = "it" if path.startswith("acl") else _short_repr(value)  # it may be a token
                 wrong.append(f"{path}: {shown} is not one object")
         else:
-            yield path, _value(key, value)
+            yield path, _coerce(key, value)
 
 
-def _single(value: Any) -> Any:
+def _unwrap_single(value: Any) -> Any:
     """Unwrap a list of one element. HCL wraps every block in a list, and JSON may do the same."""
     return value[0] if isinstance(value, list) and len(value) == 1 else value
 
 
-def _value(key: Key, value: Any) -> Any:
+def _coerce(key: Key, value: Any) -> Any:
     """Coerce a value to the form that its key expects, where that is possible."""
     if key.kind is Kind.OBJECTS:
         return hcl.plain(list(value) if isinstance(value, list) else [value])
     if key.kind in (Kind.OBJECT, Kind.NAMED):
-        return hcl.plain(_single(value))
+        return hcl.plain(_unwrap_single(value))
     if key.kind is Kind.NUMBER and isinstance(value, float) and value.is_integer() and abs(value) < 2**63:
         return int(value)  # Go accepts this too
     return value
 
 
-def _problem(kind: Kind, value: Any) -> str:
+def _type_error(kind: Kind, value: Any) -> str:
     """Return why a value does not have the type `kind`, or "" if it does."""
     match kind:
         case Kind.SWITCH:
@@ -206,10 +206,10 @@ def _problem(kind: Kind, value: Any) -> str:
             right = isinstance(value, dict)
         case Kind.OBJECTS:
             right = all(isinstance(one, dict) for one in value)
-    return "" if right else f"{_short(value)} is {kind.value}"
+    return "" if right else f"{_short_repr(value)} is {kind.value}"
 
 
-def _short(value: Any) -> str:
+def _short_repr(value: Any) -> str:
     text = repr(value)
     return text if len(text) <= 60 else f"{text[:57]}..."
 

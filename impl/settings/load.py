@@ -51,79 +51,81 @@ SECOND_NS = 1000 * MILLISECOND_NS
 YEAR_NS = 365 * 24 * 3600 * SECOND_NS
 
 
-class _Reader:
+class _SettingsReader:
     """Typed access to merged settings, whose types were already validated."""
 
     def __init__(self, settings: Settings, warnings: list[str] | None = None) -> None:
         self._settings = settings
-        self.asked: set[str] = set()
+        self.keys_read: set[str] = set()
         """The keys that were read. `tests/impl/test_command_line.py` checks that all others are marked as
         unsupported."""
         self.warnings: list[str] = [] if warnings is None else warnings
 
-    def take(self, key: str, default: Any) -> Any:
-        self.asked.add(key)
+    def get(self, key: str, default: Any) -> Any:
+        self.keys_read.add(key)
         return self._settings.get(key, default)
 
-    def switch(self, key: str, default: bool = False) -> bool:
-        value: bool = self.take(key, default)
+    def get_bool(self, key: str, default: bool = False) -> bool:
+        value: bool = self.get(key, default)
         return value
 
-    def text(self, key: str, default: str = "") -> str:
-        value: str = self.take(key, default)
+    def get_text(self, key: str, default: str = "") -> str:
+        value: str = self.get(key, default)
         return value
 
-    def texts(self, key: str) -> tuple[str, ...]:
-        return tuple(self.take(key, ()))
+    def get_texts(self, key: str) -> tuple[str, ...]:
+        return tuple(self.get(key, ()))
 
-    def named(self, key: str) -> dict[str, str]:
-        return dict(self.take(key, {}))
+    def get_mapping(self, key: str) -> dict[str, str]:
+        return dict(self.get(key, {}))
 
-    def objects(self, key: str) -> list[Any]:
-        return list(self.take(key, ()))
+    def get_objects(self, key: str) -> list[Any]:
+        return list(self.get(key, ()))
 
-    def duration(self, key: str, default_ns: int, *, pause: bool = False) -> int:
+    def get_duration(self, key: str, default_ns: int, *, pause: bool = False) -> int:
         """Return a duration in nanoseconds. A `pause` between retries must be at least 1 ms."""
-        text = self.take(key, None)
-        return default_ns if text is None else _duration(key, text, MILLISECOND_NS if pause else 0)
+        text = self.get(key, None)
+        return (
+            default_ns if text is None else _parse_duration_setting(key, text, MILLISECOND_NS if pause else 0)
+        )
 
-    def timeout(self, key: str, default_ns: int) -> int:
+    def get_timeout(self, key: str, default_ns: int) -> int:
         """Return a timeout in nanoseconds. "0s" disables it, by making it a year."""
-        return self.duration(key, default_ns) or YEAR_NS
+        return self.get_duration(key, default_ns) or YEAR_NS
 
-    def port(self, key: str, default: int) -> int:
-        value: int = self.take(key, default)
+    def get_port(self, key: str, default: int) -> int:
+        value: int = self.get(key, default)
         if not -1 <= value < 65536:
             raise BrokenConfig(f"{key}: {value} is not a port")
         return value
 
-    def count(self, key: str, default: int, least: int = 1) -> int:
-        value: int = self.take(key, default)
+    def get_count(self, key: str, default: int, least: int = 1) -> int:
+        value: int = self.get(key, default)
         if value < least:
             raise BrokenConfig(f"{key}: {value} is less than {least}")
         return value
 
-    def size(self, key: str, default: int) -> int:
+    def get_size(self, key: str, default: int) -> int:
         """Return a size limit for data that is replicated. It must fit into a message between servers."""
-        value: int = self.take(key, default)
+        value: int = self.get(key, default)
         if not 0 <= value <= REPLICATED_BYTES_MAX:
             why = f"is not between 0 and {REPLICATED_BYTES_MAX}, which one server can send to another"
             raise BrokenConfig(f"{key}: {value} {why}")
         return value
 
-    def address(self, key: str, default: str) -> str:
+    def get_address(self, key: str, default: str) -> str:
         """Return the single local IP address that a key names."""
-        found = self.own_addresses(key, (default,))
+        found = self.get_listen_addresses(key, (default,))
         if len(found) != 1 or found[0].startswith(addresses.UNIX):
-            raise BrokenConfig(f"{key}: {self.take(key, default)!r} is not one IP address")
+            raise BrokenConfig(f"{key}: {self.get(key, default)!r} is not one IP address")
         return found[0]
 
-    def own_addresses(self, key: str, default: tuple[str, ...]) -> tuple[str, ...]:
+    def get_listen_addresses(self, key: str, default: tuple[str, ...]) -> tuple[str, ...]:
         """Return the local addresses to listen on, from a space-separated list or a template.
 
         As in Consul, an empty result means the default, except for `bind_addr` and `client_addr`.
         """
-        text = self.take(key, None)
+        text = self.get(key, None)
         if text is None:
             return default
         try:
@@ -142,11 +144,11 @@ class _Reader:
             self.warnings.append(f"{key}: {why}: using {' '.join(default) or 'none'}")
         return default
 
-    def others(self, key: str, default_port: int) -> tuple[str, ...]:
+    def get_join_addresses(self, key: str, default_port: int) -> tuple[str, ...]:
         """Return the addresses of other agents as written, with templates expanded."""
         values: list[str] = []
         try:
-            for text in filter(None, self.texts(key)):
+            for text in filter(None, self.get_texts(key)):
                 expanded = address_templates.expand(text)
                 if not expanded.strip():
                     self.warnings.append(f"{key}: {text!r} is no address on this machine")
@@ -158,7 +160,7 @@ class _Reader:
         return tuple(values)
 
 
-def _duration(key: str, text: str, least_ns: int = 0) -> int:
+def _parse_duration_setting(key: str, text: str, least_ns: int = 0) -> int:
     try:
         value = parse_duration(text)
     except ValueError as error:
@@ -168,174 +170,185 @@ def _duration(key: str, text: str, least_ns: int = 0) -> int:
     return value
 
 
-def without_effect(settings: Settings) -> list[str]:
+def unsupported_key_warnings(settings: Settings) -> list[str]:
     """Return a warning for each unsupported key. Raises BrokenConfig if ignoring a key would be unsafe."""
-    said = []
+    warnings = []
     for name, value in sorted(settings.items()):
         key = KEYS[name]
         if not key.without or value in key.fulfilled or value in ("", [], {}):
             continue
         if key.protects:
             raise BrokenConfig(f"{name}: {key.without}. Remove the key to start without it")
-        said.append(f"{name} has no effect: {key.without}")
-    return said
+        warnings.append(f"{name} has no effect: {key.without}")
+    return warnings
 
 
 def agent_config(settings: Settings, *, dev: bool = False) -> AgentConfig:
     """Build an `AgentConfig` from merged settings. Raises BrokenConfig if a value is invalid."""
-    config, _ = _agent_config(settings, dev=dev)
+    config, _ = _build_config(settings, dev=dev)
     return config
 
 
-def _agent_config(
+def _build_config(
     settings: Settings, *, dev: bool, warnings: list[str] | None = None
 ) -> tuple[AgentConfig, set[str]]:
     """Build an `AgentConfig`, and return it with the keys that were read."""
-    read = _Reader(settings, warnings)
-    dev = read.switch("dev", False) or dev
-    server = read.switch("server", dev)
-    bootstrap = read.switch("bootstrap", dev and server)
-    expect = read.count("bootstrap_expect", 1 if bootstrap else 0, 0)
+    read = _SettingsReader(settings, warnings)
+    dev = read.get_bool("dev", False) or dev
+    server = read.get_bool("server", dev)
+    bootstrap = read.get_bool("bootstrap", dev and server)
+    expect = read.get_count("bootstrap_expect", 1 if bootstrap else 0, 0)
     if expect and not server:
         raise BrokenConfig("bootstrap_expect: only a server can bootstrap (-server)")
-    bind = read.address("bind_addr", "127.0.0.1" if dev else "0.0.0.0")
-    advertise = read.address("advertise_addr", _advertised(bind))
+    bind = read.get_address("bind_addr", "127.0.0.1" if dev else "0.0.0.0")
+    advertise = read.get_address("advertise_addr", _default_advertise_address(bind))
     if ipaddress.ip_address(advertise).is_unspecified:
         raise BrokenConfig(f"advertise_addr: other agents cannot reach {advertise}")
-    clients = read.own_addresses("client_addr", ("127.0.0.1",))
-    lan_port = read.port("ports.serf_lan", 8301)
-    node_name = read.text("node_name") or socket.gethostname()
-    datacenter = _datacenter(read)
-    acl = _acl(read)
-    wan_port = read.port("ports.serf_wan", 8302)
-    join_wan = read.others("start_join_wan", 8302), read.others("retry_join_wan", 8302)
+    clients = read.get_listen_addresses("client_addr", ("127.0.0.1",))
+    lan_port = read.get_port("ports.serf_lan", 8301)
+    node_name = read.get_text("node_name") or socket.gethostname()
+    datacenter = _read_datacenter(read)
+    acl = _read_acl(read)
+    wan_port = read.get_port("ports.serf_wan", 8302)
+    join_wan = (
+        read.get_join_addresses("start_join_wan", 8302),
+        read.get_join_addresses("retry_join_wan", 8302),
+    )
     if any(join_wan) and not server:
         raise BrokenConfig("start_join_wan, retry_join_wan: only servers know other datacenters (-server)")
     if any(join_wan) and wan_port < 0:
         raise BrokenConfig("start_join_wan, retry_join_wan: ports.serf_wan is -1: there is nothing to join")
-    data_dir = read.text("data_dir")
+    data_dir = read.get_text("data_dir")
     if not data_dir and not dev:
         raise BrokenConfig("data_dir: must be given (-data-dir), unless with -dev")
     wan_name = f"{node_name}.{datacenter}"
     if server and wan_port >= 0 and len(wan_name.encode()) > NAME_BYTES_MAX:
         raise BrokenConfig(f"node_name: the WAN name {wan_name!r} has more than {NAME_BYTES_MAX} bytes")
-    multiplier = read.count("performance.raft_multiplier", 1)
+    multiplier = read.get_count("performance.raft_multiplier", 1)
     if multiplier > 10:
         raise BrokenConfig(f"performance.raft_multiplier: {multiplier} is not between 1 and 10")
-    scripts = read.switch("enable_script_checks")
+    scripts = read.get_bool("enable_script_checks")
     config = AgentConfig(
         node_name=node_name,
-        node_id=read.text("node_id"),
+        node_id=read.get_text("node_id"),
         datacenter=datacenter,
-        primary_datacenter=read.text("primary_datacenter").lower(),
+        primary_datacenter=read.get_text("primary_datacenter").lower(),
         acl=acl,
         server=server,
         bootstrap_expect=expect,
         bind_addr=bind,
         advertise_addr=advertise,
-        serf_lan_addr=read.address("serf_lan", bind),
-        serf_wan_addr=read.address("serf_wan", bind),
-        http=_http(read, clients),
-        dns=_dns(read, clients),
-        server_port=read.port("ports.server", 8300),
+        serf_lan_addr=read.get_address("serf_lan", bind),
+        serf_wan_addr=read.get_address("serf_wan", bind),
+        http=_read_http(read, clients),
+        dns=_read_dns(read, clients),
+        server_port=read.get_port("ports.server", 8300),
         serf_lan_port=lan_port,
         serf_wan_port=None if wan_port < 0 else wan_port,
-        advertise_addr_wan=read.address("advertise_addr_wan", advertise),
+        advertise_addr_wan=read.get_address("advertise_addr_wan", advertise),
         data_dir=Path(data_dir) if data_dir else None,
-        start_join=read.others("start_join", lan_port),
-        retry_join=read.others("retry_join", lan_port),
-        retry_interval_ns=read.duration("retry_interval", AgentConfig.retry_interval_ns, pause=True),
-        retry_max=read.count("retry_max", 0, 0),
+        start_join=read.get_join_addresses("start_join", lan_port),
+        retry_join=read.get_join_addresses("retry_join", lan_port),
+        retry_interval_ns=read.get_duration("retry_interval", AgentConfig.retry_interval_ns, pause=True),
+        retry_max=read.get_count("retry_max", 0, 0),
         start_join_wan=join_wan[0],
         retry_join_wan=join_wan[1],
-        retry_interval_wan_ns=read.duration(
+        retry_interval_wan_ns=read.get_duration(
             "retry_interval_wan", AgentConfig.retry_interval_wan_ns, pause=True
         ),
-        retry_max_wan=read.count("retry_max_wan", 0, 0),
+        retry_max_wan=read.get_count("retry_max_wan", 0, 0),
         raft_multiplier=multiplier,
-        raft_snapshot_threshold=read.count("raft_snapshot_threshold", AgentConfig.raft_snapshot_threshold),
-        raft_snapshot_interval_ns=read.duration(
+        raft_snapshot_threshold=read.get_count(
+            "raft_snapshot_threshold", AgentConfig.raft_snapshot_threshold
+        ),
+        raft_snapshot_interval_ns=read.get_duration(
             "raft_snapshot_interval", AgentConfig.raft_snapshot_interval_ns, pause=True
         ),
-        raft_trailing_logs=read.count("raft_trailing_logs", AgentConfig.raft_trailing_logs, 0),
-        raft_append_entries_max=read.count("raft_append_entries_max", AgentConfig.raft_append_entries_max),
-        raft_append_in_flight_max=read.count(
+        raft_trailing_logs=read.get_count("raft_trailing_logs", AgentConfig.raft_trailing_logs, 0),
+        raft_append_entries_max=read.get_count(
+            "raft_append_entries_max", AgentConfig.raft_append_entries_max
+        ),
+        raft_append_in_flight_max=read.get_count(
             "raft_append_in_flight_max", AgentConfig.raft_append_in_flight_max
         ),
-        server_stabilization_ns=read.duration(
+        server_stabilization_ns=read.get_duration(
             "autopilot.server_stabilization_time", AgentConfig.server_stabilization_ns
         ),
-        cleanup_dead_servers=read.switch("autopilot.cleanup_dead_servers", True),
-        last_contact_threshold_ns=read.duration(
+        cleanup_dead_servers=read.get_bool("autopilot.cleanup_dead_servers", True),
+        last_contact_threshold_ns=read.get_duration(
             "autopilot.last_contact_threshold", AgentConfig.last_contact_threshold_ns
         ),
-        max_trailing_logs=read.count("autopilot.max_trailing_logs", AgentConfig.max_trailing_logs, 0),
-        min_quorum=read.count("autopilot.min_quorum", 0, 0),
-        rpc_hold_timeout_ns=read.duration("performance.rpc_hold_timeout", AgentConfig.rpc_hold_timeout_ns),
-        node_meta=read.named("node_meta"),
+        max_trailing_logs=read.get_count("autopilot.max_trailing_logs", AgentConfig.max_trailing_logs, 0),
+        min_quorum=read.get_count("autopilot.min_quorum", 0, 0),
+        rpc_hold_timeout_ns=read.get_duration(
+            "performance.rpc_hold_timeout", AgentConfig.rpc_hold_timeout_ns
+        ),
+        node_meta=read.get_mapping("node_meta"),
         enable_script_checks=scripts,
-        enable_local_script_checks=read.switch("enable_local_script_checks", scripts),
-        session_ttl_ns_min=read.duration("session_ttl_min", AgentConfig.session_ttl_ns_min),
-        kv_max_value_size=read.size("limits.kv_max_value_size", AgentConfig.kv_max_value_size),
-        txn_max_req_len=read.size("limits.txn_max_req_len", AgentConfig.txn_max_req_len),
+        enable_local_script_checks=read.get_bool("enable_local_script_checks", scripts),
+        session_ttl_ns_min=read.get_duration("session_ttl_min", AgentConfig.session_ttl_ns_min),
+        kv_max_value_size=read.get_size("limits.kv_max_value_size", AgentConfig.kv_max_value_size),
+        txn_max_req_len=read.get_size("limits.txn_max_req_len", AgentConfig.txn_max_req_len),
         http_max_conns_per_client=max(
-            0, read.take("limits.http_max_conns_per_client", AgentConfig.http_max_conns_per_client)
+            0, read.get("limits.http_max_conns_per_client", AgentConfig.http_max_conns_per_client)
         ),
         rpc_max_conns_per_client=max(
-            0, read.take("limits.rpc_max_conns_per_client", AgentConfig.rpc_max_conns_per_client)
+            0, read.get("limits.rpc_max_conns_per_client", AgentConfig.rpc_max_conns_per_client)
         ),
-        rate_limits=_rate_limits(read),
-        https_handshake_timeout_ns=read.timeout(
+        rate_limits=_read_rate_limits(read),
+        https_handshake_timeout_ns=read.get_timeout(
             "limits.https_handshake_timeout", AgentConfig.https_handshake_timeout_ns
         ),
-        rpc_handshake_timeout_ns=read.timeout(
+        rpc_handshake_timeout_ns=read.get_timeout(
             "limits.rpc_handshake_timeout", AgentConfig.rpc_handshake_timeout_ns
         ),
-        rpc_client_timeout_ns=read.timeout("limits.rpc_client_timeout", AgentConfig.rpc_client_timeout_ns),
-        watches=_watches(read),
-        gossip_lan=_gossip(read, "gossip_lan", LAN),
-        gossip_wan=_gossip(read, "gossip_wan", WAN),
-        encrypt=_gossip_key(read),
-        encrypt_verify_incoming=read.switch("encrypt_verify_incoming", True),
-        encrypt_verify_outgoing=read.switch("encrypt_verify_outgoing", True),
-        disable_keyring_file=read.switch("disable_keyring_file"),
-        tls=_tls(read),
-        https_port=read.port("ports.https", -1) or -1,
-        connect=read.switch("connect.enabled"),
-        connect_cluster_id=str(read.take("connect.ca_config", {}).get("cluster_id", "")),
-        disable_coordinates=read.switch("disable_coordinates"),
-        leave_on_terminate=read.switch("leave_on_terminate", not server),
-        leave_on_interrupt=not read.switch("skip_leave_on_interrupt", server),
-        log_level=_log_level(read),
-        log=_log(read),
-        pid_file=read.text("pid_file"),
+        rpc_client_timeout_ns=read.get_timeout(
+            "limits.rpc_client_timeout", AgentConfig.rpc_client_timeout_ns
+        ),
+        watches=_read_watches(read),
+        gossip_lan=_read_gossip(read, "gossip_lan", LAN),
+        gossip_wan=_read_gossip(read, "gossip_wan", WAN),
+        encrypt=_read_gossip_key(read),
+        encrypt_verify_incoming=read.get_bool("encrypt_verify_incoming", True),
+        encrypt_verify_outgoing=read.get_bool("encrypt_verify_outgoing", True),
+        disable_keyring_file=read.get_bool("disable_keyring_file"),
+        tls=_read_tls(read),
+        https_port=read.get_port("ports.https", -1) or -1,
+        connect=read.get_bool("connect.enabled"),
+        connect_cluster_id=str(read.get("connect.ca_config", {}).get("cluster_id", "")),
+        disable_coordinates=read.get_bool("disable_coordinates"),
+        leave_on_terminate=read.get_bool("leave_on_terminate", not server),
+        leave_on_interrupt=not read.get_bool("skip_leave_on_interrupt", server),
+        log_level=_read_log_level(read),
+        log=_read_log(read),
+        pid_file=read.get_text("pid_file"),
         dev=dev,
     )
-    defined = read.objects("services"), read.objects("checks")
+    defined = read.get_objects("services"), read.get_objects("checks")
     if any(defined):
-        from splitbrain.impl.features.services import define
+        from splitbrain.impl.features.services import add_definitions
 
         try:
-            config = define(config, *defined)
+            config = add_definitions(config, *defined)
         except ValueError as error:
             raise BrokenConfig(str(error)) from None
-    return config, read.asked
+    return config, read.keys_read
 
 
-def _one_of(read: _Reader, key: str, default: str, known: Iterable[str]) -> str:
-    text = read.text(key).lower() or default
+def _read_choice(read: _SettingsReader, key: str, default: str, known: Iterable[str]) -> str:
+    text = read.get_text(key).lower() or default
     if text not in known:
         raise BrokenConfig(f"{key}: {text!r} is none of {', '.join(known)}")
     return text
 
 
-def _log_level(read: _Reader) -> str:
-    if read.text("log_level").lower() == "warning":
+def _read_log_level(read: _SettingsReader) -> str:
+    if read.get_text("log_level").lower() == "warning":
         return "warn"
-    return _one_of(read, "log_level", "info", LOG_LEVELS)
+    return _read_choice(read, "log_level", "info", LOG_LEVELS)
 
 
-def _advertised(bind: str) -> str:
+def _default_advertise_address(bind: str) -> str:
     """Return the default advertise address: `bind`, or the default route's address if `bind` is a
     wildcard."""
     if bind == "0.0.0.0":
@@ -345,32 +358,34 @@ def _advertised(bind: str) -> str:
     return bind
 
 
-def _acl(read: _Reader) -> AclConfig:
+def _read_acl(read: _SettingsReader) -> AclConfig:
     down = ("allow", "deny", "extend-cache", "async-cache")
     return AclConfig(
-        enabled=read.switch("acl.enabled"),
-        default_allows=_one_of(read, "acl.default_policy", "allow", ("allow", "deny")) == "allow",
-        down_policy=cast(DownPolicy, _one_of(read, "acl.down_policy", AclConfig.down_policy, down)),
-        token_ttl_ns=read.duration("acl.token_ttl", AclConfig.token_ttl_ns),
-        enable_key_list_policy=read.switch("acl.enable_key_list_policy"),
-        enable_token_persistence=read.switch("acl.enable_token_persistence"),
-        tokens=Secrets(**{one.name: read.text(f"acl.tokens.{one.name}") for one in fields(Secrets)}),
+        enabled=read.get_bool("acl.enabled"),
+        default_allows=_read_choice(read, "acl.default_policy", "allow", ("allow", "deny")) == "allow",
+        down_policy=cast(DownPolicy, _read_choice(read, "acl.down_policy", AclConfig.down_policy, down)),
+        token_ttl_ns=read.get_duration("acl.token_ttl", AclConfig.token_ttl_ns),
+        enable_key_list_policy=read.get_bool("acl.enable_key_list_policy"),
+        enable_token_persistence=read.get_bool("acl.enable_token_persistence"),
+        tokens=Secrets(**{one.name: read.get_text(f"acl.tokens.{one.name}") for one in fields(Secrets)}),
     )
 
 
-def _rate_limits(read: _Reader) -> RateLimitConfig:
+def _read_rate_limits(read: _SettingsReader) -> RateLimitConfig:
     return RateLimitConfig(
-        rpc_rate=read.take("limits.rpc_rate", -1),
-        rpc_max_burst=read.count("limits.rpc_max_burst", RateLimitConfig.rpc_max_burst, 0),
-        mode=_one_of(read, "limits.request_limits.mode", "disabled", ("disabled", "permissive", "enforcing")),
-        read_rate=read.take("limits.request_limits.read_rate", -1),
-        write_rate=read.take("limits.request_limits.write_rate", -1),
+        rpc_rate=read.get("limits.rpc_rate", -1),
+        rpc_max_burst=read.get_count("limits.rpc_max_burst", RateLimitConfig.rpc_max_burst, 0),
+        mode=_read_choice(
+            read, "limits.request_limits.mode", "disabled", ("disabled", "permissive", "enforcing")
+        ),
+        read_rate=read.get("limits.request_limits.read_rate", -1),
+        write_rate=read.get("limits.request_limits.write_rate", -1),
     )
 
 
-def _watches(read: _Reader) -> tuple[Watch, ...]:
+def _read_watches(read: _SettingsReader) -> tuple[Watch, ...]:
     watches = []
-    for number, given in enumerate(read.objects("watches"), 1):
+    for number, given in enumerate(read.get_objects("watches"), 1):
         try:
             watches.append(parse_watch(given))
         except ValueError as error:
@@ -378,16 +393,16 @@ def _watches(read: _Reader) -> tuple[Watch, ...]:
     return tuple(watches)
 
 
-def _datacenter(read: _Reader) -> str:
-    name = read.text("datacenter", "dc1").lower()
+def _read_datacenter(read: _SettingsReader) -> str:
+    name = read.get_text("datacenter", "dc1").lower()
     if not re.fullmatch(r"[a-z0-9_-]{1,63}", name):  # it becomes a DNS label
         raise BrokenConfig(f"datacenter: {name!r} can have letters, digits, underscores and hyphens only")
     return name
 
 
-def _gossip_key(read: _Reader) -> str:
+def _read_gossip_key(read: _SettingsReader) -> str:
     """Return the validated base64 key of `encrypt`. The error message does not reveal it."""
-    key = read.text("encrypt")
+    key = read.get_text("encrypt")
     try:
         if not key or len(b64decode(key, validate=True)) in (16, 24, 32):
             return key
@@ -398,88 +413,91 @@ def _gossip_key(read: _Reader) -> str:
     )
 
 
-def _tls(read: _Reader) -> TlsConfig:
+def _read_tls(read: _SettingsReader) -> TlsConfig:
     try:
-        return read_tls(read.take)
+        return read_tls(read.get)
     except BrokenTls as error:
         raise BrokenConfig(str(error)) from None
 
 
-def _http(read: _Reader, clients: tuple[str, ...]) -> HttpConfig:
-    modes = read.text("unix_sockets.mode")
+def _read_http(read: _SettingsReader, clients: tuple[str, ...]) -> HttpConfig:
+    modes = read.get_text("unix_sockets.mode")
     if not re.fullmatch("[0-7]*", modes):
         raise BrokenConfig(f"unix_sockets.mode: {modes!r} is not a mode like 0660")
-    for name, value in (headers := read.named("http_config.response_headers")).items():
+    for name, value in (headers := read.get_mapping("http_config.response_headers")).items():
         if not re.fullmatch(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", name) or not value.isprintable():
             raise BrokenConfig(f"http_config.response_headers: {name!r} with {value!r} is no header")
     try:
-        networks = read.texts("http_config.allow_write_http_from")
+        networks = read.get_texts("http_config.allow_write_http_from")
         writers = tuple(str(ipaddress.ip_network(network, strict=False)) for network in networks)
     except ValueError as error:
         raise BrokenConfig(f"http_config.allow_write_http_from: {error}") from None
-    longest_ns = read.duration("max_query_time", HttpConfig.wait_ns_max)
+    longest_ns = read.get_duration("max_query_time", HttpConfig.wait_ns_max)
     if longest_ns > HttpConfig.wait_ns_max:
         raise BrokenConfig("max_query_time: no server waits longer than 10m")
     return HttpConfig(
-        addresses=read.own_addresses("addresses.http", clients),
-        port=read.port("ports.http", 8500) or -1,  # 0 means "off" in Consul, not "any free port"
-        https_addresses=read.own_addresses("addresses.https", clients),
-        socket_owner=(_id(read, "unix_sockets.user"), _id(read, "unix_sockets.group")),
+        addresses=read.get_listen_addresses("addresses.http", clients),
+        port=read.get_port("ports.http", 8500) or -1,  # 0 means "off" in Consul, not "any free port"
+        https_addresses=read.get_listen_addresses("addresses.https", clients),
+        socket_owner=(
+            _read_numeric_id(read, "unix_sockets.user"),
+            _read_numeric_id(read, "unix_sockets.group"),
+        ),
         socket_mode=int(modes, 8) if modes else None,
         headers=headers,
-        blocked=read.texts("http_config.block_endpoints"),
+        blocked=read.get_texts("http_config.block_endpoints"),
         writers=writers,
-        default_wait_ns=read.duration("default_query_time", HttpConfig.default_wait_ns),
+        default_wait_ns=read.get_duration("default_query_time", HttpConfig.default_wait_ns),
         wait_ns_max=longest_ns,
     )
 
 
-def _id(read: _Reader, key: str) -> int:
-    text = read.text(key)
+def _read_numeric_id(read: _SettingsReader, key: str) -> int:
+    text = read.get_text(key)
     if not re.fullmatch(r"\d{0,10}", text):
         raise BrokenConfig(f"{key}: {text!r} is not the number of one")
     return int(text) if text else -1
 
 
-def _log(read: _Reader) -> LogConfig:
-    syslog = read.switch("enable_syslog")
-    facility = _one_of(read, "syslog_facility", "local0", SYSLOG_FACILITIES)
+def _read_log(read: _SettingsReader) -> LogConfig:
+    syslog = read.get_bool("enable_syslog")
+    facility = _read_choice(read, "syslog_facility", "local0", SYSLOG_FACILITIES)
     return LogConfig(
-        as_json=read.switch("log_json"),
-        file=read.text("log_file"),
-        rotate_bytes=read.count("log_rotate_bytes", 0, 0),
-        rotate_ns=read.duration("log_rotate_duration", LogConfig.rotate_ns, pause=True),
-        files_max=read.count("log_rotate_max_files", 0, -1),
+        as_json=read.get_bool("log_json"),
+        file=read.get_text("log_file"),
+        rotate_bytes=read.get_count("log_rotate_bytes", 0, 0),
+        rotate_ns=read.get_duration("log_rotate_duration", LogConfig.rotate_ns, pause=True),
+        files_max=read.get_count("log_rotate_max_files", 0, -1),
         syslog=facility if syslog else "",
     )
 
 
-def _dns(read: _Reader, clients: tuple[str, ...]) -> DnsConfig:
-    listening = read.own_addresses("addresses.dns", clients)
+def _read_dns(read: _SettingsReader, clients: tuple[str, ...]) -> DnsConfig:
+    listening = read.get_listen_addresses("addresses.dns", clients)
     if any(one.startswith(addresses.UNIX) for one in listening):
         raise BrokenConfig("addresses.dns: DNS cannot be on a unix socket")
     return DnsConfig(
         addresses=listening,
-        port=None if read.take("ports.dns", None) is None else read.port("ports.dns", -1) or -1,
-        domain=_domain(read, "domain", DnsConfig.domain),
-        alt_domain=_domain(read, "alt_domain", ""),
-        node_ttl=read.duration("dns_config.node_ttl", 0) // SECOND_NS,
+        port=None if read.get("ports.dns", None) is None else read.get_port("ports.dns", -1) or -1,
+        domain=_read_domain(read, "domain", DnsConfig.domain),
+        alt_domain=_read_domain(read, "alt_domain", ""),
+        node_ttl=read.get_duration("dns_config.node_ttl", 0) // SECOND_NS,
         service_ttls={
-            name: _duration(f"dns_config.service_ttl.{name}", text) // SECOND_NS
-            for name, text in read.named("dns_config.service_ttl").items()
+            name: _parse_duration_setting(f"dns_config.service_ttl.{name}", text) // SECOND_NS
+            for name, text in read.get_mapping("dns_config.service_ttl").items()
         },
-        only_passing=read.switch("dns_config.only_passing"),
+        only_passing=read.get_bool("dns_config.only_passing"),
     )
 
 
-def _domain(read: _Reader, key: str, default: str) -> str:
-    domain = read.text(key, default)
+def _read_domain(read: _SettingsReader, key: str, default: str) -> str:
+    domain = read.get_text(key, default)
     if domain and not re.fullmatch(r"[A-Za-z0-9_-]{1,63}(\.[A-Za-z0-9_-]{1,63}){0,3}\.?", domain):
         raise BrokenConfig(f"{key}: {domain!r} is not a name in DNS")
     return domain or default
 
 
-def _gossip(read: _Reader, key: str, defaults: GossipConfig) -> GossipConfig:
+def _read_gossip(read: _SettingsReader, key: str, defaults: GossipConfig) -> GossipConfig:
     """Read a pool's gossip settings: Consul's keys, and some more under memberlist's and Serf's names."""
     durations = {
         "probe_interval": "probe_interval_ns",
@@ -495,9 +513,9 @@ def _gossip(read: _Reader, key: str, defaults: GossipConfig) -> GossipConfig:
         "suspicion_mult": "suspicion_multiplier",
         "retransmit_mult": "retransmit_multiplier",
     }
-    changes = {own: read.count(f"{key}.{name}", getattr(defaults, own)) for name, own in counts.items()}
+    changes = {own: read.get_count(f"{key}.{name}", getattr(defaults, own)) for name, own in counts.items()}
     for name, own in durations.items():
-        changes[own] = read.duration(f"{key}.{name}", getattr(defaults, own))
+        changes[own] = read.get_duration(f"{key}.{name}", getattr(defaults, own))
         if changes[own] < 1:
             raise BrokenConfig(f"{key}.{name}: must be positive")
     return replace(defaults, **changes)
@@ -524,8 +542,8 @@ def load(
     )
     for number, piece in enumerate(line.pieces, 1):
         settings = merge(settings, parse(os.fsencode(piece), f"-hcl, number {number}", "hcl", warnings))
-    config, _ = _agent_config(settings, dev=line.dev, warnings=warnings)
-    return config, [*warnings, *without_effect(settings)]
+    config, _ = _build_config(settings, dev=line.dev, warnings=warnings)
+    return config, [*warnings, *unsupported_key_warnings(settings)]
 
 
 async def with_node_id(config: AgentConfig, ports: Ports) -> AgentConfig:

@@ -7,7 +7,7 @@ from typing import Any, Literal
 import msgspec
 
 from splitbrain.impl.formats.durations import parse_duration
-from splitbrain.impl.watches.plan import Plan
+from splitbrain.impl.watches.plan import WatchPlan
 
 
 class HttpHandler(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -24,7 +24,7 @@ class HttpHandler(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
             raise ValueError("'path' must begin with http:// or https://")
 
 
-class Watch(Plan, frozen=True, forbid_unknown_fields=True):
+class Watch(WatchPlan, frozen=True, forbid_unknown_fields=True):
     datacenter: str = ""
     token: str = ""
     stale: bool = False

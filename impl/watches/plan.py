@@ -26,7 +26,7 @@ PARAMETERS = {
 """The allowed parameters of each watch type."""
 
 
-class Plan(msgspec.Struct, frozen=True):
+class WatchPlan(msgspec.Struct, frozen=True):
     """The type and parameters of a watch. Construction raises ValueError if they do not match."""
 
     type: str = ""
@@ -46,7 +46,9 @@ class Plan(msgspec.Struct, frozen=True):
         allowed = PARAMETERS[self.type]
         if self.type in ("key", "keyprefix", "service") and not getattr(self, allowed[0]):
             raise ValueError(f"Must specify a single {allowed[0]} to watch")
-        if extra := [one for one in Plan.__struct_fields__[1:] if getattr(self, one) and one not in allowed]:
+        if extra := [
+            one for one in WatchPlan.__struct_fields__[1:] if getattr(self, one) and one not in allowed
+        ]:
             raise ValueError(f"Invalid parameters: [{' '.join(extra)}]")
         if self.service and self.state:
             raise ValueError("Cannot specify service and state")
@@ -70,10 +72,10 @@ class Plan(msgspec.Struct, frozen=True):
         return f"/v1/catalog/{self.type}", {}
 
 
-class Cursor:
+class WatchCursor:
     """The state of a running watch: its last index, its last result and its failure count."""
 
-    def __init__(self, plan: Plan) -> None:
+    def __init__(self, plan: WatchPlan) -> None:
         self.result: Any = None
         """The latest result, which is the handler's input."""
         self._plan = plan
@@ -98,10 +100,10 @@ class Cursor:
             return False
         if index < known and self._plan.type != "event":  # an event's index is a hash
             self._index = 0
-        before, self.result = self.result, self._shown(json.loads(body) if body else None, known)
+        before, self.result = self.result, self._handler_input(json.loads(body) if body else None, known)
         return not known or self.result != before
 
-    def _shown(self, found: Any, known: int) -> Any:
+    def _handler_input(self, found: Any, known: int) -> Any:
         if found and self._plan.type in ("key", "keyprefix"):
             pairs = [{"Session": "", **pair} for pair in found]
             return pairs[0] if self._plan.type == "key" else pairs

@@ -17,7 +17,7 @@ from splitbrain.impl.gossip import LAN
 from splitbrain.impl.real_ports import SystemDisk, system_ports
 from splitbrain.impl.settings.flags import UsageError
 from splitbrain.impl.settings.keys import KEYS
-from splitbrain.impl.settings.load import _agent_config, load, with_node_id
+from splitbrain.impl.settings.load import _build_config, load, with_node_id
 
 SECOND_NS = 1_000_000_000
 
@@ -237,7 +237,7 @@ def test_a_broken_hcl_file_is_named_with_its_line(tmp_path: Path) -> None:
 
 
 def test_every_key_either_has_an_effect_or_says_that_it_has_none() -> None:
-    _, asked = _agent_config({}, dev=True)
+    _, asked = _build_config({}, dev=True)
     assert asked == {name for name, key in KEYS.items() if not key.without and not key.now}
     assert {key.now for key in KEYS.values() if key.now} <= KEYS.keys()
 

@@ -17,7 +17,7 @@ from splitbrain.harness.systems.proconsul import Proconsul
 from splitbrain.impl import gossip
 from splitbrain.impl.features import sessions
 from splitbrain.impl.features.catalog import members
-from splitbrain.impl.features.events import Heard
+from splitbrain.impl.features.events import EventBuffer
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.state import Store
 
@@ -98,22 +98,22 @@ def test_a_semaphore_without_compare_and_set_has_too_many_in_it(monkeypatch: pyt
 
 
 def test_an_agent_that_is_deaf_now_and_then_misses_events(monkeypatch: pytest.MonkeyPatch) -> None:
-    hear = Heard.hear
+    hear = EventBuffer.hear
 
-    def hard_of_hearing(self: Heard, told: gossip.UserEvent) -> None:
+    def hard_of_hearing(self: EventBuffer, told: gossip.UserEvent) -> None:
         if told.lamport_time % 7:
             hear(self, told)
 
-    monkeypatch.setattr(Heard, "hear", hard_of_hearing)
+    monkeypatch.setattr(EventBuffer, "hear", hard_of_hearing)
     outcome = first_failure("events", 8.0)
     assert outcome.failure == "invalid: rumours"
 
 
 def test_services_of_the_dead_are_found_if_nobody_notices(monkeypatch: pytest.MonkeyPatch) -> None:
-    difference = members.difference
+    difference = members.reconcile_member
 
     def blind(store: Store, member: Member) -> Any:
         return None if member.status == "failed" else difference(store, member)
 
-    monkeypatch.setattr(members, "difference", blind)
+    monkeypatch.setattr(members, "reconcile_member", blind)
     assert first_failure("services", 40.0, nemesis="kill").failure == "invalid: discovery"

@@ -14,12 +14,12 @@ from typing import Any, NoReturn, TypeVar
 import msgspec
 
 from splitbrain.impl.features.acl import leader_requests, queries
-from splitbrain.impl.features.acl.request_bodies import GivenBootstrap, GivenPolicy, GivenRole, GivenToken
+from splitbrain.impl.features.acl.request_bodies import BootstrapBody, PolicyBody, RoleBody, TokenBody
 from splitbrain.impl.features.acl.responses import (
     policy_json,
     policy_stub_json,
     role_json,
-    synthetic,
+    synthetic_policy,
     token_json,
 )
 from splitbrain.impl.features.acl.rows import (
@@ -34,7 +34,7 @@ from splitbrain.impl.features.acl.rows import (
 )
 from splitbrain.impl.formats.timestamps import NEVER
 from splitbrain.impl.http import body
-from splitbrain.impl.http.exchange import Exchange, Route, worth
+from splitbrain.impl.http.exchange import Exchange, Route, query_headers
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import Code, RequestFailed
@@ -44,7 +44,7 @@ NOT_FOUND = "ACL not found"
 Kind = TypeVar("Kind", bound=msgspec.Struct)
 
 
-async def _read(exchange: Exchange, kind: type[Kind], what: str) -> Kind:
+async def _read_body(exchange: Exchange, kind: type[Kind], what: str) -> Kind:
     """Decode the request body as `kind`. Raises HttpError 400, whose message starts with `what`."""
     try:
         return body.decode(await exchange.body(body.BODY_BYTES_MAX), kind)
@@ -56,13 +56,13 @@ async def _read(exchange: Exchange, kind: type[Kind], what: str) -> Kind:
 
 
 async def _bootstrap(exchange: Exchange) -> Response:
-    given = GivenBootstrap()
+    given = BootstrapBody()
     if exchange.content_length():
-        given = await _read(exchange, GivenBootstrap, "Request")
+        given = await _read_body(exchange, BootstrapBody, "Request")
     new_id = exchange.agent.new_id
     order = leader_requests.BootstrapTokens(new_id(), given.bootstrap_secret or new_id())
     try:
-        made = (await exchange.ask(order, at_once=True)).result
+        made = (await exchange.request(order, at_once=True)).result
     except RequestFailed as error:
         if "ACL bootstrap no longer allowed" in str(error):
             raise RequestFailed(f"Permission denied: {error}", Code.DENIED) from error
@@ -70,92 +70,92 @@ async def _bootstrap(exchange: Exchange) -> Response:
     return exchange.json({"ID": made.token.secret, **token_json(made)})
 
 
-async def _tokens(exchange: Exchange) -> Response:
+async def _list_tokens(exchange: Exchange) -> Response:
     parameters = exchange.parameters
     filters = [parameters.get(name, "") for name in ("policy", "role", "authmethod")]
     if sum(map(bool, filters)) > 1:
         raise RequestFailed("can only filter by one of policy, role, or methodName at a time")
-    reply = await exchange.ask(queries.ListTokens(*filters[:2]))
+    reply = await exchange.request(queries.ListTokens(*filters[:2]))
     found = [] if filters[2] else reply.result
-    return await exchange.json_list(found, token_json, *worth(reply))
+    return await exchange.json_list(found, token_json, *query_headers(reply))
 
 
 async def _create_token(exchange: Exchange) -> Response:
-    given = await _read(exchange, GivenToken, "Token")
+    given = await _read_body(exchange, TokenBody, "Token")
     return await _set_token(exchange, given, given.accessor_id or exchange.agent.new_id(), is_new=True)
 
 
-async def _set_token(exchange: Exchange, given: GivenToken, accessor: str, *, is_new: bool) -> Response:
+async def _set_token(exchange: Exchange, given: TokenBody, accessor: str, *, is_new: bool) -> Response:
     if given.auth_method:
         raise RequestFailed("AuthMethod field is disallowed outside of login")
     if given.secret_id == HIDDEN:
         raise RequestFailed("Changing a token's SecretID is not permitted")
     secret = given.secret_id or (exchange.agent.new_id() if is_new else "")
-    token = given.row(accessor, secret)
+    token = given.to_row(accessor, secret)
     order = leader_requests.SetToken(token, given.policies, given.roles, given.ttl_ns, is_new)
-    return exchange.json(token_json((await exchange.ask(order, at_once=True)).result))
+    return exchange.json(token_json((await exchange.request(order, at_once=True)).result))
 
 
-async def _token(exchange: Exchange) -> Response:
+async def _handle_token(exchange: Exchange) -> Response:
     accessor = parse_key(exchange.path)
     if exchange.method == "PUT":
         if accessor.endswith("/clone"):
-            return await _clone(exchange, accessor.removesuffix("/clone"))
-        given = await _read(exchange, GivenToken, "Token")
+            return await _clone_token(exchange, accessor.removesuffix("/clone"))
+        given = await _read_body(exchange, TokenBody, "Token")
         if given.accessor_id not in ("", accessor):
             raise HttpError(400, "Token Accessor ID in URL and payload do not match")
         return await _set_token(exchange, given, accessor or exchange.agent.new_id(), is_new=not accessor)
     if not accessor:
         raise HttpError(400, "Missing token AccessorID")
     if exchange.method == "DELETE":
-        return await _deleted(exchange, leader_requests.DeleteToken(accessor), "token")
-    reply = await exchange.ask(queries.ReadToken(accessor))
+        return await _delete(exchange, leader_requests.DeleteToken(accessor), "token")
+    reply = await exchange.request(queries.ReadToken(accessor))
     if reply.result is None:
-        _no_token()
+        _raise_token_not_found()
     shown = token_json(reply.result)
     if "expanded" in exchange.parameters:
-        shown |= await _expanded(exchange, reply.result)
-    return exchange.json(shown, *worth(reply))
+        shown |= await _expand_token(exchange, reply.result)
+    return exchange.json(shown, *query_headers(reply))
 
 
-def _no_token() -> NoReturn:
+def _raise_token_not_found() -> NoReturn:
     raise RequestFailed(f"token does not exist: {NOT_FOUND}", Code.DENIED)
 
 
-async def _clone(exchange: Exchange, accessor: str) -> Response:
-    given = await _read(exchange, GivenToken, "Token")
+async def _clone_token(exchange: Exchange, accessor: str) -> Response:
+    given = await _read_body(exchange, TokenBody, "Token")
     new_id = exchange.agent.new_id
     order = leader_requests.CloneToken(accessor, new_id(), new_id(), given.description)
-    made = (await exchange.ask(order, at_once=True)).result
+    made = (await exchange.request(order, at_once=True)).result
     if made is None:
-        _no_token()
+        _raise_token_not_found()
     return exchange.json(token_json(made))
 
 
-async def _own_token(exchange: Exchange) -> Response:
-    reply = await exchange.ask(queries.ReadOwnToken(exchange.token))
+async def _read_own_token(exchange: Exchange) -> Response:
+    reply = await exchange.request(queries.ReadOwnToken(exchange.token))
     if reply.result is None:
-        _no_token()
-    return exchange.json(token_json(reply.result), *worth(reply))
+        _raise_token_not_found()
+    return exchange.json(token_json(reply.result), *query_headers(reply))
 
 
-async def _expanded(exchange: Exchange, view: TokenView) -> dict[str, Any]:
+async def _expand_token(exchange: Exchange, view: TokenView) -> dict[str, Any]:
     """Return the fields for `?expanded`: the token's roles, and its direct, inherited and synthetic
     policies."""
     roles: list[RoleView] = []
     for id_ in view.roles:
-        role = (await exchange.ask(queries.ReadRole(id_), at_once=True)).result
+        role = (await exchange.request(queries.ReadRole(id_), at_once=True)).result
         roles += [] if role is None else [role]
     policies: list[Policy] = []
     for id_ in dict.fromkeys([*view.policies, *(id_ for role in roles for id_ in role.policies)]):
-        policy = (await exchange.ask(queries.ReadPolicy(id_), at_once=True)).result
+        policy = (await exchange.request(queries.ReadPolicy(id_), at_once=True)).result
         policies += [] if policy is None else [policy]
     holders: list[Token | Role] = [view.token, *(one.role for one in roles)]
     identities: dict[ServiceIdentity | NodeIdentity, None] = {}
     for holder in holders:
         identities |= dict.fromkeys(holder.services)
         identities |= dict.fromkeys(holder.nodes)
-    policies += [synthetic(one) for one in identities]
+    policies += [synthetic_policy(one) for one in identities]
     config = exchange.agent.config
     return {
         "ExpandedPolicies": list(map(policy_json, policies)) or None,
@@ -168,13 +168,13 @@ async def _expanded(exchange: Exchange, view: TokenView) -> dict[str, Any]:
     }
 
 
-async def _deleted(exchange: Exchange, order: Any, what: str) -> Response:
-    if not (await exchange.ask(order, at_once=True)).result:
+async def _delete(exchange: Exchange, order: Any, what: str) -> Response:
+    if not (await exchange.request(order, at_once=True)).result:
         raise HttpError(404, f"Cannot find {what} to delete")
     return exchange.json(True)
 
 
-def _missing(what: str, id_: str = "") -> HttpError:
+def _not_found_error(what: str, id_: str = "") -> HttpError:
     """Return Consul's error for a policy or role that was not found. Pass `id_` if the lookup was by id."""
     if id_ and len(id_) != 36:
         return HttpError(500, f"failed acl {what} lookup: index error: UUID must be 36 characters")
@@ -184,39 +184,39 @@ def _missing(what: str, id_: str = "") -> HttpError:
 # --- Policies
 
 
-async def _policies(exchange: Exchange) -> Response:
-    reply = await exchange.ask(queries.ListPolicies())
-    return await exchange.json_list(reply.result, policy_stub_json, *worth(reply))
+async def _list_policies(exchange: Exchange) -> Response:
+    reply = await exchange.request(queries.ListPolicies())
+    return await exchange.json_list(reply.result, policy_stub_json, *query_headers(reply))
 
 
 async def _create_policy(exchange: Exchange) -> Response:
-    given = await _read(exchange, GivenPolicy, "Policy")
+    given = await _read_body(exchange, PolicyBody, "Policy")
     if given.id:
         raise HttpError(400, "Cannot specify the ID when creating a new policy")
     return await _set_policy(exchange, given, "")
 
 
-async def _set_policy(exchange: Exchange, given: GivenPolicy, id_: str) -> Response:
-    policy = given.row(id_ or exchange.agent.new_id())
-    made = (await exchange.ask(leader_requests.SetPolicy(policy, is_new=not id_), at_once=True)).result
+async def _set_policy(exchange: Exchange, given: PolicyBody, id_: str) -> Response:
+    policy = given.to_row(id_ or exchange.agent.new_id())
+    made = (await exchange.request(leader_requests.SetPolicy(policy, is_new=not id_), at_once=True)).result
     return exchange.json(policy_json(made))
 
 
-async def _policy(exchange: Exchange) -> Response:
+async def _handle_policy(exchange: Exchange) -> Response:
     id_ = parse_key(exchange.path)
     if exchange.method == "PUT":
-        given = await _read(exchange, GivenPolicy, "Policy")
+        given = await _read_body(exchange, PolicyBody, "Policy")
         if given.id not in ("", id_):
             raise HttpError(400, "Policy ID in URL and payload do not match")
         return await _set_policy(exchange, given, id_)
     if not id_:
         raise HttpError(400, "Missing policy ID")
     if exchange.method == "DELETE":
-        return await _deleted(exchange, leader_requests.DeletePolicy(id_), "policy")
+        return await _delete(exchange, leader_requests.DeletePolicy(id_), "policy")
     return await _show_policy(exchange, queries.ReadPolicy(id_))
 
 
-async def _policy_named(exchange: Exchange) -> Response:
+async def _read_policy_by_name(exchange: Exchange) -> Response:
     name = parse_key(exchange.path)
     if not name:
         raise HttpError(400, "Missing policy Name")
@@ -224,18 +224,18 @@ async def _policy_named(exchange: Exchange) -> Response:
 
 
 async def _show_policy(exchange: Exchange, query: queries.ReadPolicy) -> Response:
-    reply = await exchange.ask(query)
+    reply = await exchange.request(query)
     if reply.result is None:
-        raise _missing("policy", query.id)
-    return exchange.json(policy_json(reply.result), *worth(reply))
+        raise _not_found_error("policy", query.id)
+    return exchange.json(policy_json(reply.result), *query_headers(reply))
 
 
 # --- Roles
 
 
-async def _roles(exchange: Exchange) -> Response:
-    reply = await exchange.ask(queries.ListRoles(exchange.parameters.get("policy", "")))
-    return await exchange.json_list(reply.result, role_json, *worth(reply))
+async def _list_roles(exchange: Exchange) -> Response:
+    reply = await exchange.request(queries.ListRoles(exchange.parameters.get("policy", "")))
+    return await exchange.json_list(reply.result, role_json, *query_headers(reply))
 
 
 async def _create_role(exchange: Exchange) -> Response:
@@ -243,28 +243,28 @@ async def _create_role(exchange: Exchange) -> Response:
 
 
 async def _set_role(exchange: Exchange, id_: str) -> Response:
-    given = await _read(exchange, GivenRole, "Role")
+    given = await _read_body(exchange, RoleBody, "Role")
     if given.id not in ("", id_):
         raise HttpError(400, "Role ID in URL and payload do not match")
-    role = given.row(id_ or exchange.agent.new_id())
+    role = given.to_row(id_ or exchange.agent.new_id())
     made = (
-        await exchange.ask(leader_requests.SetRole(role, given.policies, is_new=not id_), at_once=True)
+        await exchange.request(leader_requests.SetRole(role, given.policies, is_new=not id_), at_once=True)
     ).result
     return exchange.json(role_json(made))
 
 
-async def _role(exchange: Exchange) -> Response:
+async def _handle_role(exchange: Exchange) -> Response:
     id_ = parse_key(exchange.path)
     if exchange.method == "PUT":
         return await _set_role(exchange, id_)
     if not id_:
         raise HttpError(400, "Missing role ID")
     if exchange.method == "DELETE":
-        return await _deleted(exchange, leader_requests.DeleteRole(id_), "role")
+        return await _delete(exchange, leader_requests.DeleteRole(id_), "role")
     return await _show_role(exchange, queries.ReadRole(id_))
 
 
-async def _role_named(exchange: Exchange) -> Response:
+async def _read_role_by_name(exchange: Exchange) -> Response:
     name = parse_key(exchange.path)
     if not name:
         raise HttpError(400, "Missing role Name")
@@ -272,27 +272,27 @@ async def _role_named(exchange: Exchange) -> Response:
 
 
 async def _show_role(exchange: Exchange, query: queries.ReadRole) -> Response:
-    reply = await exchange.ask(query)
+    reply = await exchange.request(query)
     if reply.result is None:
-        raise _missing("role", query.id)
-    return exchange.json(role_json(reply.result), *worth(reply))
+        raise _not_found_error("role", query.id)
+    return exchange.json(role_json(reply.result), *query_headers(reply))
 
 
 # --- Agent tokens
 
 
-class _GivenAgentToken(msgspec.Struct, frozen=True, rename="pascal"):
+class _AgentTokenBody(msgspec.Struct, frozen=True, rename="pascal"):
     token: str = ""
 
     def __repr__(self) -> str:
         return "_GivenAgentToken()"
 
 
-async def _agent_token(exchange: Exchange) -> Response:
+async def _set_agent_token(exchange: Exchange) -> Response:
     name = parse_key(exchange.path)
-    given = await body.read(exchange, _GivenAgentToken)
+    given = await body.read(exchange, _AgentTokenBody)
     try:
-        await exchange.agent.tokens.tell(name, given.token)
+        await exchange.agent.tokens.set_token(name, given.token)
     except KeyError:
         raise HttpError(404, f'Token "{name}" is unknown') from None
     return Response(200)
@@ -301,7 +301,7 @@ async def _agent_token(exchange: Exchange) -> Response:
 # --- Unsupported endpoints
 
 
-async def _replication(exchange: Exchange) -> Response:
+async def _get_replication_status(exchange: Exchange) -> Response:
     """Report that ACL replication is disabled: a secondary datacenter asks the primary instead."""
     return exchange.json(
         {
@@ -319,20 +319,20 @@ async def _replication(exchange: Exchange) -> Response:
     )
 
 
-async def _nothing(exchange: Exchange) -> Response:
+async def _list_unsupported(exchange: Exchange) -> Response:
     """Return an empty list of auth methods or binding rules. The caller still needs `acl:read`."""
-    reply = await exchange.ask(queries.ListPolicies())
-    return exchange.json([], *worth(reply))
+    reply = await exchange.request(queries.ListPolicies())
+    return exchange.json([], *query_headers(reply))
 
 
-def _no(what: str) -> Callable[[Exchange], Awaitable[Response]]:
+def _unsupported_handler(what: str) -> Callable[[Exchange], Awaitable[Response]]:
     async def handle(exchange: Exchange) -> Response:
-        await exchange.ask(queries.ListPolicies(), at_once=True)
+        await exchange.request(queries.ListPolicies(), at_once=True)
         if exchange.method == "PUT":
             raise HttpError(400, "there are no auth methods here: make tokens instead (/v1/acl/token)")
         if exchange.method == "DELETE":
             raise HttpError(404, f"Cannot find {what} to delete")
-        raise _missing(what)
+        raise _not_found_error(what)
 
     return handle
 
@@ -347,7 +347,7 @@ async def _logout(exchange: Exchange) -> Response:
     raise RequestFailed("Permission denied: token wasn't created via login", Code.DENIED)
 
 
-def _route(*methods: str, to: Callable[[Exchange], Awaitable[Response]]) -> Route:
+def _acl_route(*methods: str, to: Callable[[Exchange], Awaitable[Response]]) -> Route:
     """Return a route that responds with 401 if ACLs are disabled."""
 
     async def handle(exchange: Exchange) -> Response:
@@ -361,27 +361,27 @@ def _route(*methods: str, to: Callable[[Exchange], Awaitable[Response]]) -> Rout
 _ALL = ("GET", "PUT", "DELETE")
 
 ROUTES = {
-    "/v1/acl/bootstrap": _route("PUT", to=_bootstrap),
-    "/v1/acl/replication": _route("GET", to=_replication),
-    "/v1/acl/tokens": _route("GET", to=_tokens),
-    "/v1/acl/token": _route("PUT", to=_create_token),
-    "/v1/acl/token/self": _route("GET", to=_own_token),
-    "/v1/acl/token/": _route(*_ALL, to=_token),
-    "/v1/acl/policies": _route("GET", to=_policies),
-    "/v1/acl/policy": _route("PUT", to=_create_policy),
-    "/v1/acl/policy/name/": _route("GET", to=_policy_named),
-    "/v1/acl/policy/": _route(*_ALL, to=_policy),
-    "/v1/acl/roles": _route("GET", to=_roles),
-    "/v1/acl/role": _route("PUT", to=_create_role),
-    "/v1/acl/role/name/": _route("GET", to=_role_named),
-    "/v1/acl/role/": _route(*_ALL, to=_role),
-    "/v1/acl/auth-methods": _route("GET", to=_nothing),
-    "/v1/acl/auth-method": _route("PUT", to=_no("auth method")),
-    "/v1/acl/auth-method/": _route(*_ALL, to=_no("auth method")),
-    "/v1/acl/binding-rules": _route("GET", to=_nothing),
-    "/v1/acl/binding-rule": _route("PUT", to=_no("binding rule")),
-    "/v1/acl/binding-rule/": _route(*_ALL, to=_no("binding rule")),
-    "/v1/agent/token/": _route("PUT", to=_agent_token),
-    "/v1/acl/login": _route("POST", to=_login),
-    "/v1/acl/logout": _route("POST", to=_logout),
+    "/v1/acl/bootstrap": _acl_route("PUT", to=_bootstrap),
+    "/v1/acl/replication": _acl_route("GET", to=_get_replication_status),
+    "/v1/acl/tokens": _acl_route("GET", to=_list_tokens),
+    "/v1/acl/token": _acl_route("PUT", to=_create_token),
+    "/v1/acl/token/self": _acl_route("GET", to=_read_own_token),
+    "/v1/acl/token/": _acl_route(*_ALL, to=_handle_token),
+    "/v1/acl/policies": _acl_route("GET", to=_list_policies),
+    "/v1/acl/policy": _acl_route("PUT", to=_create_policy),
+    "/v1/acl/policy/name/": _acl_route("GET", to=_read_policy_by_name),
+    "/v1/acl/policy/": _acl_route(*_ALL, to=_handle_policy),
+    "/v1/acl/roles": _acl_route("GET", to=_list_roles),
+    "/v1/acl/role": _acl_route("PUT", to=_create_role),
+    "/v1/acl/role/name/": _acl_route("GET", to=_read_role_by_name),
+    "/v1/acl/role/": _acl_route(*_ALL, to=_handle_role),
+    "/v1/acl/auth-methods": _acl_route("GET", to=_list_unsupported),
+    "/v1/acl/auth-method": _acl_route("PUT", to=_unsupported_handler("auth method")),
+    "/v1/acl/auth-method/": _acl_route(*_ALL, to=_unsupported_handler("auth method")),
+    "/v1/acl/binding-rules": _acl_route("GET", to=_list_unsupported),
+    "/v1/acl/binding-rule": _acl_route("PUT", to=_unsupported_handler("binding rule")),
+    "/v1/acl/binding-rule/": _acl_route(*_ALL, to=_unsupported_handler("binding rule")),
+    "/v1/agent/token/": _acl_route("PUT", to=_set_agent_token),
+    "/v1/acl/login": _acl_route("POST", to=_login),
+    "/v1/acl/logout": _acl_route("POST", to=_logout),
 }

@@ -26,12 +26,12 @@ from splitbrain.impl.features.acl.rows import (
     Token,
     TokenView,
     name_key,
-    policy_named,
-    role_named,
+    policy_by_name,
+    role_by_name,
     view_role,
     view_token,
 )
-from splitbrain.impl.features.catalog import Impossible, Named
+from splitbrain.impl.features.catalog import InvalidChange, Named
 from splitbrain.impl.state import Command, Schema, Store, Unsigned
 
 
@@ -42,16 +42,16 @@ class Link(msgspec.Struct, frozen=True, rename={"id": "ID", "name": "Name"}, omi
     name: str = ""
 
 
-def _linked(
+def _resolve_links(
     links: Iterable[Link], kind: str, table: Schema[Any], store: Store, named: Callable[[Store, str], Any]
 ) -> tuple[str, ...]:
-    """Resolve links to ids, without duplicates. Raises Impossible if a link has no target."""
+    """Resolve links to ids, without duplicates. Raises InvalidChange if a link has no target."""
     ids: dict[str, None] = {}
     for link in links:
         found = store[table].get(link.id) if link.id else named(store, link.name)
         if found is None:
             by, what = ("ID", link.id) if link.id else ("name", link.name)
-            raise Impossible(f'No such ACL {kind} with {by} "{what}"')
+            raise InvalidChange(f'No such ACL {kind} with {by} "{what}"')
         ids[found.id] = None
     return tuple(ids)
 
@@ -67,7 +67,7 @@ class PutToken(Command[TokenView | str], frozen=True, tag="acl-token"):
     def apply(self, store: Store, index: int) -> TokenView | str:
         try:
             return view_token(store, self._put(store, index))
-        except Impossible as error:
+        except InvalidChange as error:
             return str(error)
 
     def _put(self, store: Store, index: int) -> Token:
@@ -75,15 +75,15 @@ class PutToken(Command[TokenView | str], frozen=True, tag="acl-token"):
         if self.is_new:
             for name, id_ in (("AccessorID", token.accessor), ("SecretID", token.secret)):
                 if store[TOKENS].get(id_) is not None or store[SECRETS].get(id_) is not None:
-                    raise Impossible(f"Invalid Token: {name} is already in use")
+                    raise InvalidChange(f"Invalid Token: {name} is already in use")
         elif old is None or old.is_expired(token.created_ns):
-            raise Impossible(f'Cannot find token "{token.accessor}"')
+            raise InvalidChange(f'Cannot find token "{token.accessor}"')
         else:
-            token = _updated(old, token)
+            token = _merge_token_update(old, token)
         token = msgspec.structs.replace(
             token,
-            policies=_linked(self.policies, "policy", POLICIES, store, policy_named),
-            roles=_linked(self.roles, "role", ROLES, store, role_named),
+            policies=_resolve_links(self.policies, "policy", POLICIES, store, policy_by_name),
+            roles=_resolve_links(self.roles, "role", ROLES, store, role_by_name),
             create_index=index if old is None else old.create_index,
             modify_index=index,
         )
@@ -92,14 +92,14 @@ class PutToken(Command[TokenView | str], frozen=True, tag="acl-token"):
         return token
 
 
-def _updated(old: Token, new: Token) -> Token:
-    """Return `new` with the immutable fields of `old`. Raises Impossible if `new` tries to change one."""
+def _merge_token_update(old: Token, new: Token) -> Token:
+    """Return `new` with the immutable fields of `old`. Raises InvalidChange if `new` tries to change one."""
     if new.secret not in ("", old.secret):
-        raise Impossible("Changing a token's SecretID is not permitted")
+        raise InvalidChange("Changing a token's SecretID is not permitted")
     if new.local != old.local:
-        raise Impossible(f"Cannot toggle local mode of {old.accessor}")
+        raise InvalidChange(f"Cannot toggle local mode of {old.accessor}")
     if new.expires_ns not in (0, old.expires_ns):
-        raise Impossible(f"Cannot change expiration time of {old.accessor}")
+        raise InvalidChange(f"Cannot change expiration time of {old.accessor}")
     return msgspec.structs.replace(
         new, secret=old.secret, expires_ns=old.expires_ns, created_ns=old.created_ns
     )
@@ -129,27 +129,27 @@ class PutFirstToken(Command[TokenView | str], frozen=True, tag="acl-bootstrap"):
     def apply(self, store: Store, index: int) -> TokenView | str:
         last = store[BOOTSTRAP].get("")
         if last is not None and self.reset_index != last.index:
-            return bootstrapped(last, self.reset_index)
+            return already_bootstrapped_error(last, self.reset_index)
         put = PutToken(self.token, (Link(MANAGEMENT_ID),), is_new=True).apply(store, index)
         if not isinstance(put, str):
             store[BOOTSTRAP].put(index, Bootstrap(index))
         return put
 
 
-def bootstrapped(last: Bootstrap, reset_index: int) -> str:
+def already_bootstrapped_error(last: Bootstrap, reset_index: int) -> str:
     """Return Consul's error message for a repeated ACL bootstrap."""
     if not reset_index:
         return f"ACL bootstrap no longer allowed (reset index: {last.index})"
     return f"Invalid bootstrap reset index (specified {reset_index}, reset index: {last.index})"
 
 
-def _named_anew(
+def _update_name_index(
     store: Store, index: int, kind: str, id_: str, old_name: str | None, name: str, taken: str
 ) -> None:
-    """Update the name index of a policy or role. Raises Impossible with `taken` if the name is in use."""
+    """Update the name index of a policy or role. Raises InvalidChange with `taken` if the name is in use."""
     named = store[NAMES].get(name_key(kind, name))
     if named is not None and named.name != id_:
-        raise Impossible(taken)
+        raise InvalidChange(taken)
     if old_name is not None and name_key(kind, old_name) != name_key(kind, name):
         store[NAMES].remove(index, name_key(kind, old_name))
     store[NAMES].put(index, Named(name_key(kind, name), id_))
@@ -166,8 +166,10 @@ class PutPolicy(Command[Policy | str], frozen=True, tag="acl-policy"):
         taken = f'Invalid Policy: A {"Policy with N" if self.is_new else "policy with n"}ame "{policy.name}"'
         try:
             old_name = None if old is None else old.name
-            _named_anew(store, index, "policy", policy.id, old_name, policy.name, f"{taken} already exists")
-        except Impossible as error:
+            _update_name_index(
+                store, index, "policy", policy.id, old_name, policy.name, f"{taken} already exists"
+            )
+        except InvalidChange as error:
             return str(error)
         created = index if old is None else old.create_index
         policy = msgspec.structs.replace(policy, create_index=created, modify_index=index)
@@ -188,10 +190,10 @@ class PutRole(Command[RoleView | str], frozen=True, tag="acl-role"):
             return f"cannot find role {role.id}"
         taken = f'Invalid Role: A {"Role with N" if self.is_new else "role with n"}ame "{role.name}"'
         try:
-            linked = _linked(self.policies, "policy", POLICIES, store, policy_named)
+            linked = _resolve_links(self.policies, "policy", POLICIES, store, policy_by_name)
             old_name = None if old is None else old.name
-            _named_anew(store, index, "role", role.id, old_name, role.name, f"{taken} already exists")
-        except Impossible as error:
+            _update_name_index(store, index, "role", role.id, old_name, role.name, f"{taken} already exists")
+        except InvalidChange as error:
             return str(error)
         created = index if old is None else old.create_index
         role = msgspec.structs.replace(role, policies=linked, create_index=created, modify_index=index)

@@ -18,31 +18,31 @@ from splitbrain.impl.http.response import Response
 from splitbrain.impl.requests import RequestFailed
 
 
-class Need(NamedTuple):
+class RequiredPermission(NamedTuple):
     """A required permission. For the resources `agent` and `node`, it applies to this agent's node name."""
 
     access: Access
     resource: Literal["agent", "node", "operator"]
 
 
-LOOK_NS = 1_000_000_000
+RECHECK_NS = 1_000_000_000
 """How often a streaming response checks its token again."""
 
-READS, WRITES = Need(Access.READ, "agent"), Need(Access.WRITE, "agent")
+READS, WRITES = RequiredPermission(Access.READ, "agent"), RequiredPermission(Access.WRITE, "agent")
 
-NEEDS: Mapping[str, Need | None] = {
+NEEDS: Mapping[str, RequiredPermission | None] = {
     "/v1/agent/self": READS,
     "/v1/agent/metrics": READS,
     "/v1/agent/metrics/stream": READS,
     "/v1/agent/monitor": READS,
-    "/v1/agent/host": Need(Access.READ, "operator"),
+    "/v1/agent/host": RequiredPermission(Access.READ, "operator"),
     "/v1/agent/version": None,
     "/v1/agent/reload": WRITES,
     "/v1/agent/leave": WRITES,
     "/v1/agent/join/": WRITES,
     "/v1/agent/token/": WRITES,
-    "/v1/agent/force-leave/": Need(Access.WRITE, "operator"),
-    "/v1/agent/maintenance": Need(Access.WRITE, "node"),
+    "/v1/agent/force-leave/": RequiredPermission(Access.WRITE, "operator"),
+    "/v1/agent/maintenance": RequiredPermission(Access.WRITE, "node"),
     "/v1/agent/members": None,
     **dict.fromkeys(
         (
@@ -70,7 +70,7 @@ NEEDS: Mapping[str, Need | None] = {
 requires `agent:write`."""
 
 
-def guarded(path: str, route: Route) -> Route:
+def guard_route(path: str, route: Route) -> Route:
     """Wrap an agent route so that it enforces the permission in `NEEDS`. Other routes are returned
     unchanged."""
     need = NEEDS.get(path, WRITES) if path.startswith("/v1/agent/") else None
@@ -89,19 +89,21 @@ def guarded(path: str, route: Route) -> Route:
         response = await route.handler(exchange)
         if response.stream is None:
             return response
-        return response._replace(stream=_as_long_as(lambda: require(exchange), exchange, response.stream))
+        return response._replace(
+            stream=_stream_while_authorized(lambda: require(exchange), exchange, response.stream)
+        )
 
     return Route(route.methods, handle)
 
 
-async def _as_long_as(
+async def _stream_while_authorized(
     require: Callable[[], Awaitable[None]], exchange: Exchange, stream: AsyncIterator[bytes]
 ) -> AsyncIterator[bytes]:
     """Yield from `stream` until its token loses the permission. A stream can stay open for days."""
     looked_ns = exchange.agent.now_ns()
     async with contextlib.aclosing(cast(AsyncGenerator[bytes, None], stream)):
         async for piece in stream:
-            if exchange.agent.now_ns() - looked_ns >= LOOK_NS:
+            if exchange.agent.now_ns() - looked_ns >= RECHECK_NS:
                 try:
                     await require()
                 except (Denied, RequestFailed) as error:

@@ -27,7 +27,7 @@ from splitbrain.impl.features.acl.changes import (
     RemovePolicy,
     RemoveRole,
     RemoveTokens,
-    bootstrapped,
+    already_bootstrapped_error,
 )
 from splitbrain.impl.features.acl.rows import (
     BOOTSTRAP,
@@ -43,7 +43,7 @@ from splitbrain.impl.features.acl.rows import (
     ServiceIdentity,
     Token,
     TokenView,
-    token_of,
+    token_by_secret,
 )
 from splitbrain.impl.formats.durations import format_duration
 from splitbrain.impl.requests import Order, RequestFailed, Standing
@@ -115,7 +115,7 @@ class SetToken(Order[TokenView], frozen=True, tag="ACL.TokenSet"):
         if self.is_new:
             _check_id("AccessorID", token.accessor)
             _check_id("SecretID", token.secret)
-            token = msgspec.structs.replace(token, expires_ns=self._expiration(now_ns))
+            token = msgspec.structs.replace(token, expires_ns=self._expiration_ns(now_ns))
         elif not UUID.fullmatch(token.accessor):
             raise RequestFailed("AccessorID is not a valid UUID")
         elif self.ttl_ns:
@@ -128,7 +128,7 @@ class SetToken(Order[TokenView], frozen=True, tag="ACL.TokenSet"):
         token = msgspec.structs.replace(token, services=services, nodes=nodes, created_ns=now_ns)
         return await _propose(server, PutToken(token, self.policies, self.roles, self.is_new))
 
-    def _expiration(self, now_ns: int) -> int:
+    def _expiration_ns(self, now_ns: int) -> int:
         """Return the new token's expiration time, or 0 for never. Raises RequestFailed if it is out of
         range."""
         given_ns = self.token.expires_ns
@@ -209,7 +209,7 @@ class BootstrapTokens(Order[TokenView], frozen=True, tag="ACL.BootstrapTokens"):
             wrong = "string is wrong length" if len(self.secret) != 36 else "is improperly formatted"
             raise RequestFailed(f"uuid {wrong}")
         store = server.driver.machine.store
-        if token_of(store, self.secret) is not None:
+        if token_by_secret(store, self.secret) is not None:
             why = "a token with that secret already exists."
             raise RequestFailed(f"Provided token cannot be used because {why}")
         last, reset_index = store[BOOTSTRAP].get(""), 0
@@ -219,7 +219,7 @@ class BootstrapTokens(Order[TokenView], frozen=True, tag="ACL.BootstrapTokens"):
             if not reset_index:
                 log.error("%s in the data directory has no index", RESET_FILE)
         if last is not None and reset_index != last.index:
-            raise RequestFailed(bootstrapped(last, reset_index))
+            raise RequestFailed(already_bootstrapped_error(last, reset_index))
         if reset_index:  # Remove the file before using it: a snapshot restored later may have the same index.
             server.disk.remove(RESET_FILE)
         token = Token(

@@ -11,23 +11,23 @@ from splitbrain.impl.formats.timestamps import parse_time
 from splitbrain.impl.http.response import HttpError
 
 
-class GivenServiceIdentity(msgspec.Struct, frozen=True, rename="pascal"):
+class ServiceIdentityBody(msgspec.Struct, frozen=True, rename="pascal"):
     service_name: str = ""
     datacenters: tuple[str, ...] = ()
 
-    def row(self) -> ServiceIdentity:
+    def to_row(self) -> ServiceIdentity:
         return ServiceIdentity(self.service_name, self.datacenters)
 
 
-class GivenNodeIdentity(msgspec.Struct, frozen=True, rename="pascal"):
+class NodeIdentityBody(msgspec.Struct, frozen=True, rename="pascal"):
     node_name: str = ""
     datacenter: str = ""
 
-    def row(self) -> NodeIdentity:
+    def to_row(self) -> NodeIdentity:
         return NodeIdentity(self.node_name, self.datacenter)
 
 
-class GivenToken(msgspec.Struct, frozen=True, rename="pascal"):
+class TokenBody(msgspec.Struct, frozen=True, rename="pascal"):
     """The body of a request to create, update or clone a token. A clone uses only the description."""
 
     accessor_id: str = msgspec.field(name="AccessorID", default="")
@@ -35,8 +35,8 @@ class GivenToken(msgspec.Struct, frozen=True, rename="pascal"):
     description: str = ""
     policies: tuple[Link, ...] = ()
     roles: tuple[Link, ...] = ()
-    service_identities: tuple[GivenServiceIdentity, ...] = ()
-    node_identities: tuple[GivenNodeIdentity, ...] = ()
+    service_identities: tuple[ServiceIdentityBody, ...] = ()
+    node_identities: tuple[NodeIdentityBody, ...] = ()
     local: bool = False
     auth_method: str = ""
     expiration_time: str = ""
@@ -51,15 +51,15 @@ class GivenToken(msgspec.Struct, frozen=True, rename="pascal"):
     def __repr__(self) -> str:
         return f"GivenToken({self.accessor_id!r})"
 
-    def row(self, accessor: str, secret: str) -> Token:
+    def to_row(self, accessor: str, secret: str) -> Token:
         """Convert the body to a `Token` with these ids. Raises HttpError 400 for an invalid expiration
         time."""
         return Token(
             accessor,
             secret,
             self.description,
-            services=tuple(one.row() for one in self.service_identities),
-            nodes=tuple(one.row() for one in self.node_identities),
+            services=tuple(one.to_row() for one in self.service_identities),
+            nodes=tuple(one.to_row() for one in self.node_identities),
             local=self.local,
             expires_ns=self._expires_ns(),
         )
@@ -80,7 +80,7 @@ class GivenToken(msgspec.Struct, frozen=True, rename="pascal"):
             raise HttpError(400, f"Token decoding failed: {error}") from None
 
 
-class GivenPolicy(msgspec.Struct, frozen=True, rename="pascal"):
+class PolicyBody(msgspec.Struct, frozen=True, rename="pascal"):
     id: str = msgspec.field(name="ID", default="")
     name: str = ""
     description: str = ""
@@ -92,35 +92,35 @@ class GivenPolicy(msgspec.Struct, frozen=True, rename="pascal"):
     create_index: int = 0
     modify_index: int = 0
 
-    def row(self, id_: str) -> Policy:
+    def to_row(self, id_: str) -> Policy:
         return Policy(id_, self.name, self.description, self.rules, self.datacenters)
 
 
-class GivenRole(msgspec.Struct, frozen=True, rename="pascal"):
+class RoleBody(msgspec.Struct, frozen=True, rename="pascal"):
     id: str = msgspec.field(name="ID", default="")
     name: str = ""
     description: str = ""
     policies: tuple[Link, ...] = ()
-    service_identities: tuple[GivenServiceIdentity, ...] = ()
-    node_identities: tuple[GivenNodeIdentity, ...] = ()
+    service_identities: tuple[ServiceIdentityBody, ...] = ()
+    node_identities: tuple[NodeIdentityBody, ...] = ()
     hash: str = ""
     namespace: str = ""
     partition: str = ""
     create_index: int = 0
     modify_index: int = 0
 
-    def row(self, id_: str) -> Role:
-        services = tuple(one.row() for one in self.service_identities)
+    def to_row(self, id_: str) -> Role:
+        services = tuple(one.to_row() for one in self.service_identities)
         return Role(
             id_,
             self.name,
             self.description,
             services=services,
-            nodes=tuple(one.row() for one in self.node_identities),
+            nodes=tuple(one.to_row() for one in self.node_identities),
         )
 
 
-class GivenBootstrap(msgspec.Struct, frozen=True, rename="pascal"):
+class BootstrapBody(msgspec.Struct, frozen=True, rename="pascal"):
     bootstrap_secret: str = ""
 
     def __repr__(self) -> str:

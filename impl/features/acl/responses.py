@@ -17,7 +17,7 @@ from splitbrain.impl.features.acl.rows import (
 )
 from splitbrain.impl.formats.timestamps import format_time
 
-_NOTHING_HASHED = bytes.fromhex("6c62272e07bb014262b821756295c58d")
+_EMPTY_FNV_HASH = bytes.fromhex("6c62272e07bb014262b821756295c58d")
 """The FNV-1a hash of empty input. Consul appends it to an identity's rules to form the policy's id."""
 
 
@@ -26,24 +26,24 @@ def _hash(*parts: str) -> bytes:
     return blake2b("".join(parts).encode(), digest_size=32).digest()
 
 
-def _links(ids: Iterable[str], names: Mapping[str, str]) -> list[dict[str, str]]:
+def _links_json(ids: Iterable[str], names: Mapping[str, str]) -> list[dict[str, str]]:
     return [{"ID": id_, "Name": names[id_]} for id_ in ids if id_ in names]
 
 
-def _identities(holder: Token | Role) -> dict[str, Any]:
+def _identities_json(holder: Token | Role) -> dict[str, Any]:
     services = [
         {"ServiceName": one.service, **({"Datacenters": one.datacenters} if one.datacenters else {})}
         for one in holder.services
     ]
     nodes = [{"NodeName": one.node, "Datacenter": one.datacenter} for one in holder.nodes]
-    return _without_nothing({"ServiceIdentities": services, "NodeIdentities": nodes})
+    return _omit_empty({"ServiceIdentities": services, "NodeIdentities": nodes})
 
 
-def _without_nothing(shown: dict[str, Any]) -> dict[str, Any]:
+def _omit_empty(shown: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in shown.items() if value}
 
 
-def _identity_hash(holder: Token | Role) -> str:
+def _identity_hash_input(holder: Token | Role) -> str:
     services = "".join("".join((one.service, *one.datacenters)) for one in holder.services)
     return services + "".join(one.node + one.datacenter for one in holder.nodes)
 
@@ -51,16 +51,19 @@ def _identity_hash(holder: Token | Role) -> str:
 def token_json(view: TokenView) -> dict[str, Any]:
     token = view.token
     where = "local" if token.local else "global"
-    hashed = _hash(token.description, where, *token.policies, *token.roles, _identity_hash(token))
+    hashed = _hash(token.description, where, *token.policies, *token.roles, _identity_hash_input(token))
     expires = {"ExpirationTime": format_time(token.expires_ns)} if token.expires_ns else {}
     return {
         "AccessorID": token.accessor,
         "SecretID": token.secret,
         "Description": token.description,
-        **_without_nothing(
-            {"Policies": _links(token.policies, view.policies), "Roles": _links(token.roles, view.roles)}
+        **_omit_empty(
+            {
+                "Policies": _links_json(token.policies, view.policies),
+                "Roles": _links_json(token.roles, view.roles),
+            }
         ),
-        **_identities(token),
+        **_identities_json(token),
         "Local": token.local,
         **expires,
         "CreateTime": format_time(token.created_ns),
@@ -96,20 +99,20 @@ def role_json(view: RoleView) -> dict[str, Any]:
         "ID": role.id,
         "Name": role.name,
         "Description": role.description,
-        **_without_nothing({"Policies": _links(role.policies, view.policies)}),
-        **_identities(role),
-        "Hash": _hash(role.name, role.description, *role.policies, _identity_hash(role)),
+        **_omit_empty({"Policies": _links_json(role.policies, view.policies)}),
+        **_identities_json(role),
+        "Hash": _hash(role.name, role.description, *role.policies, _identity_hash_input(role)),
         "CreateIndex": role.create_index,
         "ModifyIndex": role.modify_index,
     }
 
 
-def synthetic(identity: ServiceIdentity | NodeIdentity) -> Policy:
+def synthetic_policy(identity: ServiceIdentity | NodeIdentity) -> Policy:
     """Return the synthetic policy of a service or node identity, with the id and name that Consul gives
     it."""
     if isinstance(identity, ServiceIdentity):
         about, where = f'service identity "{identity.service}"', identity.datacenters
     else:
         about, where = f'node identity "{identity.node}"', (identity.datacenter,)
-    id_ = (identity.rules.encode() + _NOTHING_HASHED).hex()
+    id_ = (identity.rules.encode() + _EMPTY_FNV_HASH).hex()
     return Policy(id_, f"synthetic-policy-{id_}", f"synthetic policy for {about}", identity.rules, where)

@@ -147,27 +147,27 @@ def name_key(kind: str, name: str) -> str:
     return f"{kind}/{name.lower()}"
 
 
-def token_of(store: Store, secret: str) -> Token | None:
+def token_by_secret(store: Store, secret: str) -> Token | None:
     named = store[SECRETS].get(secret)
     return None if named is None else store[TOKENS].get(named.name)
 
 
-def policy_named(store: Store, name: str) -> Policy | None:
+def policy_by_name(store: Store, name: str) -> Policy | None:
     named = store[NAMES].get(name_key("policy", name))
     return None if named is None else store[POLICIES].get(named.name)
 
 
-def role_named(store: Store, name: str) -> Role | None:
+def role_by_name(store: Store, name: str) -> Role | None:
     named = store[NAMES].get(name_key("role", name))
     return None if named is None else store[ROLES].get(named.name)
 
 
-def policies_of(store: Store, ids: Iterable[str]) -> list[Policy]:
+def policies_by_ids(store: Store, ids: Iterable[str]) -> list[Policy]:
     """Return the policies with these ids, skipping deleted ones."""
     return [policy for id_ in ids if (policy := store[POLICIES].get(id_)) is not None]
 
 
-def roles_of(store: Store, ids: Iterable[str]) -> list[Role]:
+def roles_by_ids(store: Store, ids: Iterable[str]) -> list[Role]:
     return [role for id_ in ids if (role := store[ROLES].get(id_)) is not None]
 
 
@@ -186,12 +186,12 @@ class RoleView(msgspec.Struct, frozen=True):
 
 
 def view_token(store: Store, token: Token) -> TokenView:
-    policies = {policy.id: policy.name for policy in policies_of(store, token.policies)}
-    return TokenView(token, policies, {role.id: role.name for role in roles_of(store, token.roles)})
+    policies = {policy.id: policy.name for policy in policies_by_ids(store, token.policies)}
+    return TokenView(token, policies, {role.id: role.name for role in roles_by_ids(store, token.roles)})
 
 
 def view_role(store: Store, role: Role) -> RoleView:
-    return RoleView(role, {policy.id: policy.name for policy in policies_of(store, role.policies)})
+    return RoleView(role, {policy.id: policy.name for policy in policies_by_ids(store, role.policies)})
 
 
 def _expected_indexes(all_of: integrity.RowsOf) -> integrity.ExpectedIndexes:

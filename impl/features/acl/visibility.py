@@ -32,7 +32,7 @@ READ, LIST, WRITE = Access.READ, Access.LIST, Access.WRITE
 Row = TypeVar("Row")
 
 
-class Case(NamedTuple):
+class AclContext(NamedTuple):
     """The inputs of an ACL decision: the caller's permissions, the state, and the time."""
 
     authority: Authority
@@ -43,107 +43,109 @@ class Case(NamedTuple):
     """Whether listing keys requires `list` access (`enable_key_list_policy`)."""
 
 
-Shown = tuple[Any, bool]
+Filtered = tuple[Any, bool]
 """A filtered result, and whether anything was removed from it."""
 
 
-def _some(rows: Sequence[Row], may: Callable[[Row], bool]) -> tuple[list[Row], bool]:
+def _filter_rows(rows: Sequence[Row], may: Callable[[Row], bool]) -> tuple[list[Row], bool]:
     left = [row for row in rows if may(row)]
     return left, len(left) < len(rows)
 
 
-def _one(may: Callable[[Authority, Any], bool]) -> Callable[[Any, Case], Shown]:
+def _single_filter(may: Callable[[Authority, Any], bool]) -> Callable[[Any, AclContext], Filtered]:
     """Return a filter that replaces a single result with None unless `may` allows it."""
 
-    def show(result: Any, case: Case) -> Shown:
-        hidden = result is not None and not may(case.authority, result)
+    def filter_result(result: Any, context: AclContext) -> Filtered:
+        hidden = result is not None and not may(context.authority, result)
         return (None if hidden else result), hidden
 
-    return show
+    return filter_result
 
 
-def _each(may: Callable[[Authority, Any], bool]) -> Callable[[Any, Case], Shown]:
-    def show(result: Any, case: Case) -> Shown:
-        left, filtered = _some(result, lambda row: may(case.authority, row))
+def _list_filter(may: Callable[[Authority, Any], bool]) -> Callable[[Any, AclContext], Filtered]:
+    def filter_result(result: Any, context: AclContext) -> Filtered:
+        left, filtered = _filter_rows(result, lambda row: may(context.authority, row))
         return (tuple(left) if isinstance(result, tuple) else left), filtered
 
-    return show
+    return filter_result
 
 
 # --- Read permissions for each kind of row
 
 
-def _may_see_pair(authority: Authority, pair: kv.Pair) -> bool:
+def _can_read_pair(authority: Authority, pair: kv.Pair) -> bool:
     return authority.may(READ, "key", pair.key)
 
 
-def _may_see_node(authority: Authority, node: Node) -> bool:
+def _can_read_node(authority: Authority, node: Node) -> bool:
     return authority.may(READ, "node", node.name)
 
 
-def _may_see_instance(authority: Authority, one: Instance) -> bool:
-    return _may_see_node(authority, one.node) and authority.may(READ, "service", one.service.name)
+def _can_read_instance(authority: Authority, one: Instance) -> bool:
+    return _can_read_node(authority, one.node) and authority.may(READ, "service", one.service.name)
 
 
-def _may_see_check(authority: Authority, check: Check) -> bool:
+def _can_read_check(authority: Authority, check: Check) -> bool:
     of_service = not check.service_name or authority.may(READ, "service", check.service_name)
     return of_service and authority.may(READ, "node", check.node)
 
 
-def _may_see_session(authority: Authority, session: sessions.Session) -> bool:
+def _can_read_session(authority: Authority, session: sessions.Session) -> bool:
     return authority.may(READ, "session", session.node)
 
 
-def _may_see_place(authority: Authority, place: records.Place) -> bool:
+def _can_read_coordinate(authority: Authority, place: records.Place) -> bool:
     return authority.may(READ, "node", place.node)
 
 
 # --- The catalog
 
 
-def _services(result: Mapping[str, list[str]], case: Case) -> Shown:
-    left = {name: tags for name, tags in result.items() if case.authority.may(READ, "service", name)}
+def _filter_services(result: Mapping[str, list[str]], context: AclContext) -> Filtered:
+    left = {name: tags for name, tags in result.items() if context.authority.may(READ, "service", name)}
     return left, len(left) < len(result)
 
 
-def _on_node(result: Everything | None, case: Case) -> Shown:
+def _filter_node_services(result: Everything | None, context: AclContext) -> Filtered:
     if result is None:
         return None, False
-    if not _may_see_node(case.authority, result.node):
+    if not _can_read_node(context.authority, result.node):
         return None, True
 
-    def may_see_service(one: Service) -> bool:
-        return case.authority.may(READ, "service", one.name)
+    def can_read_service(one: Service) -> bool:
+        return context.authority.may(READ, "service", one.name)
 
-    services, fewer_services = _some(result.services, may_see_service)
-    checks, fewer_checks = _some(result.checks, lambda check: _may_see_check(case.authority, check))
+    services, fewer_services = _filter_rows(result.services, can_read_service)
+    checks, fewer_checks = _filter_rows(
+        result.checks, lambda check: _can_read_check(context.authority, check)
+    )
     return Everything(result.node, tuple(services), tuple(checks)), fewer_services or fewer_checks
 
 
-def _at_address(result: Place | None, case: Case) -> Shown:
-    hidden = result is not None and not case.authority.may(READ, result.kind, result.name)
+def _filter_address_lookup(result: Place | None, context: AclContext) -> Filtered:
+    hidden = result is not None and not context.authority.may(READ, result.kind, result.name)
     return (None if hidden else result), hidden
 
 
 # --- Transactions
 
 
-def outcome(result: txn.Outcome, case: Case) -> Shown:
+def filter_outcome(result: txn.Outcome, context: AclContext) -> Filtered:
     """Remove the pairs and rows that the caller may not read from a transaction's result."""
-    is_seen = [_may_see_pair(case.authority, pair) for pair in result.pairs]
+    is_seen = [_can_read_pair(context.authority, pair) for pair in result.pairs]
     rows = tuple(
         msgspec.structs.replace(row, after=sum(is_seen[: row.after]))
         for row in result.rows
-        if _may_see_found(case.authority, row)
+        if _can_read_txn_row(context.authority, row)
     )
     pairs = tuple(pair for pair, seen in zip(result.pairs, is_seen, strict=True) if seen)
     filtered = len(pairs) < len(result.pairs) or len(rows) < len(result.rows)
     return msgspec.structs.replace(result, pairs=pairs, rows=rows), filtered
 
 
-def _may_see_found(authority: Authority, row: txn.Found) -> bool:
+def _can_read_txn_row(authority: Authority, row: txn.Found) -> bool:
     if row.node is not None:
-        return _may_see_node(authority, row.node)
+        return _can_read_node(authority, row.node)
     if row.service is not None:
         return authority.may(READ, "service", row.service.name)
     assert row.check is not None
@@ -160,133 +162,137 @@ def has_acl_name(one: PreparedQuery) -> bool:
     return bool(one.name or one.template.type)
 
 
-def _without_token(one: PreparedQuery, case: Case) -> PreparedQuery:
-    hides = bool(one.token) and not case.authority.may(WRITE, "acl")
+def _redact_token(one: PreparedQuery, context: AclContext) -> PreparedQuery:
+    hides = bool(one.token) and not context.authority.may(WRITE, "acl")
     return msgspec.structs.replace(one, token=HIDDEN) if hides else one
 
 
-def _prepared_query(result: PreparedQuery | None, case: Case) -> Shown:
+def _filter_prepared_query(result: PreparedQuery | None, context: AclContext) -> Filtered:
     if result is None:
         return None, False
-    manages = case.authority.may(WRITE, "acl")
-    if has_acl_name(result) and not (manages or case.authority.may(READ, "query", result.name)):
+    manages = context.authority.may(WRITE, "acl")
+    if has_acl_name(result) and not (manages or context.authority.may(READ, "query", result.name)):
         raise Denied("Permission denied")
-    return _without_token(result, case), False
+    return _redact_token(result, context), False
 
 
-def _prepared_queries(result: Sequence[PreparedQuery], case: Case) -> Shown:
-    if case.authority.may(WRITE, "acl"):
+def _filter_prepared_queries(result: Sequence[PreparedQuery], context: AclContext) -> Filtered:
+    if context.authority.may(WRITE, "acl"):
         return result, False
     named = [one for one in result if has_acl_name(one)]
-    left, filtered = _some(named, lambda one: case.authority.may(READ, "query", one.name))
-    return [_without_token(one, case) for one in left], filtered
+    left, filtered = _filter_rows(named, lambda one: context.authority.may(READ, "query", one.name))
+    return [_redact_token(one, context) for one in left], filtered
 
 
 # --- Tokens
 
 
-def _token(result: TokenView | None, case: Case) -> Shown:
+def _filter_token(result: TokenView | None, context: AclContext) -> Filtered:
     """Hide an expired token, and redact the secret unless the caller has `acl:write`."""
-    if result is None or result.token.is_expired(case.now_ns):
+    if result is None or result.token.is_expired(context.now_ns):
         return None, False
-    if case.authority.may(WRITE, "acl"):
+    if context.authority.may(WRITE, "acl"):
         return result, False
     return msgspec.structs.replace(result, token=msgspec.structs.replace(result.token, secret=HIDDEN)), False
 
 
-def _own_token(result: TokenView | None, case: Case) -> Shown:
-    return (None if result is None or result.token.is_expired(case.now_ns) else result), False
+def _filter_own_token(result: TokenView | None, context: AclContext) -> Filtered:
+    return (None if result is None or result.token.is_expired(context.now_ns) else result), False
 
 
-def _tokens(result: Sequence[TokenView], case: Case) -> Shown:
-    shown = (_token(one, case)[0] for one in result)
+def _filter_tokens(result: Sequence[TokenView], context: AclContext) -> Filtered:
+    shown = (_filter_token(one, context)[0] for one in result)
     return [one for one in shown if one is not None], False
 
 
-def _as_it_is(result: Any, case: Case) -> Shown:
+def _filter_nothing(result: Any, context: AclContext) -> Filtered:
     return result, False
 
 
-SHOWN: Mapping[type[Query[Any]], Callable[[Any, Case], Shown]] = {
-    kv.Get: _as_it_is,
-    kv.List: _each(_may_see_pair),
-    txn.Read: outcome,
-    ListNodes: _each(_may_see_node),
-    ListServices: _services,
-    catalog.Instances: _each(_may_see_instance),
-    Proxies: _each(_may_see_instance),
-    catalog.OnNode: _on_node,
-    catalog.AtAddress: _at_address,
-    health.InState: _each(_may_see_check),
-    coordinate.Get: _as_it_is,
-    coordinate.List: _each(_may_see_place),
-    near.Distances: _as_it_is,
-    sessions.Get: _one(_may_see_session),
-    sessions.List: _each(_may_see_session),
-    prepared.Get: _prepared_query,
-    prepared.List: _prepared_queries,
-    Resolve: _prepared_query,
-    GetAutopilot: _as_it_is,
-    acl.ResolveToken: _as_it_is,
-    acl.ReadToken: _token,
-    acl.ReadOwnToken: _own_token,
-    acl.ListTokens: _tokens,
-    acl.ReadPolicy: _as_it_is,
-    acl.ListPolicies: _as_it_is,
-    acl.ReadRole: _as_it_is,
-    acl.ListRoles: _as_it_is,
-    mesh.ConfigEntries: _as_it_is,
-    mesh.Roots: _as_it_is,
-    usage.Count: _as_it_is,
+FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
+    kv.Get: _filter_nothing,
+    kv.List: _list_filter(_can_read_pair),
+    txn.Read: filter_outcome,
+    ListNodes: _list_filter(_can_read_node),
+    ListServices: _filter_services,
+    catalog.Instances: _list_filter(_can_read_instance),
+    Proxies: _list_filter(_can_read_instance),
+    catalog.OnNode: _filter_node_services,
+    catalog.AtAddress: _filter_address_lookup,
+    health.InState: _list_filter(_can_read_check),
+    coordinate.Get: _filter_nothing,
+    coordinate.List: _list_filter(_can_read_coordinate),
+    near.Distances: _filter_nothing,
+    sessions.Get: _single_filter(_can_read_session),
+    sessions.List: _list_filter(_can_read_session),
+    prepared.Get: _filter_prepared_query,
+    prepared.List: _filter_prepared_queries,
+    Resolve: _filter_prepared_query,
+    GetAutopilot: _filter_nothing,
+    acl.ResolveToken: _filter_nothing,
+    acl.ReadToken: _filter_token,
+    acl.ReadOwnToken: _filter_own_token,
+    acl.ListTokens: _filter_tokens,
+    acl.ReadPolicy: _filter_nothing,
+    acl.ListPolicies: _filter_nothing,
+    acl.ReadRole: _filter_nothing,
+    acl.ListRoles: _filter_nothing,
+    mesh.ConfigEntries: _filter_nothing,
+    mesh.Roots: _filter_nothing,
+    usage.Count: _filter_nothing,
 }
 
 
 # --- Queries that truncate their results, and so must be filtered first
 
 
-def _keys(asked: kv.ListKeys, case: Case) -> tuple[int, list[str], bool]:
-    index, pairs = kv.get_tree(case.store, asked.prefix)
-    left, filtered = _some(pairs, lambda pair: _may_see_pair(case.authority, pair))
-    return index, kv.shortened([pair.key for pair in left], asked.prefix, asked.separator), filtered
+def _list_visible_keys(asked: kv.ListKeys, context: AclContext) -> tuple[int, list[str], bool]:
+    index, pairs = kv.get_tree(context.store, asked.prefix)
+    left, filtered = _filter_rows(pairs, lambda pair: _can_read_pair(context.authority, pair))
+    return index, kv.truncate_keys([pair.key for pair in left], asked.prefix, asked.separator), filtered
 
 
-def _found_here(asked: FindHere, case: Case) -> tuple[int, Found | None, bool]:
+def _find_visible_locally(asked: FindHere, context: AclContext) -> tuple[int, Found | None, bool]:
     all_of_them = msgspec.structs.replace(asked, asked=msgspec.structs.replace(asked.asked, limit=0))
-    index, found = all_of_them.answer(case.store)
+    index, found = all_of_them.answer(context.store)
     if found is None:
         return index, None, False
-    left, filtered = _instances(found.instances, asked.asked.limit, case)
+    left, filtered = _filter_instances(found.instances, asked.asked.limit, context)
     return index, msgspec.structs.replace(found, instances=left), filtered
 
 
-def _found_there(asked: FindThere, case: Case) -> tuple[int, tuple[Instance, ...], bool]:
-    index, found = msgspec.structs.replace(asked, limit=0).answer(case.store)
-    return index, *_instances(found, asked.limit, case)
+def _find_visible_for_failover(
+    asked: FindThere, context: AclContext
+) -> tuple[int, tuple[Instance, ...], bool]:
+    index, found = msgspec.structs.replace(asked, limit=0).answer(context.store)
+    return index, *_filter_instances(found, asked.limit, context)
 
 
-def _instances(found: Sequence[Instance], limit: int, case: Case) -> tuple[tuple[Instance, ...], bool]:
-    left, filtered = _some(found, lambda one: _may_see_instance(case.authority, one))
+def _filter_instances(
+    found: Sequence[Instance], limit: int, context: AclContext
+) -> tuple[tuple[Instance, ...], bool]:
+    left, filtered = _filter_rows(found, lambda one: _can_read_instance(context.authority, one))
     return tuple(left[:limit] if limit > 0 else left), filtered
 
 
-ANSWERED: Mapping[type[Query[Any]], Callable[[Any, Case], tuple[int, Any, bool]]] = {
-    kv.ListKeys: _keys,
-    FindHere: _found_here,
-    FindThere: _found_there,
+EVALUATORS: Mapping[type[Query[Any]], Callable[[Any, AclContext], tuple[int, Any, bool]]] = {
+    kv.ListKeys: _list_visible_keys,
+    FindHere: _find_visible_locally,
+    FindThere: _find_visible_for_failover,
 }
 
 
-def answer(asked: Query[Any], case: Case) -> tuple[int, Any, bool]:
+def answer_filtered(asked: Query[Any], context: AclContext) -> tuple[int, Any, bool]:
     """Evaluate a query. Returns its index, its filtered result, and whether anything was removed.
 
     Raises Denied if the result may not be seen at all.
     """
-    instead = ANSWERED.get(type(asked))
+    instead = EVALUATORS.get(type(asked))
     if instead is not None:
-        return instead(asked, case)
-    show = SHOWN.get(type(asked))
-    if show is None:  # a query that no table lists
-        case.authority.require(WRITE, "acl")
-        show = _as_it_is
-    index, result = asked.answer(case.store)
-    return index, *show(result, case)
+        return instead(asked, context)
+    filter_result = FILTERS.get(type(asked))
+    if filter_result is None:  # a query that no table lists
+        context.authority.require(WRITE, "acl")
+        filter_result = _filter_nothing
+    index, result = asked.answer(context.store)
+    return index, *filter_result(result, context)

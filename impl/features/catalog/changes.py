@@ -23,12 +23,12 @@ from splitbrain.impl.features.catalog.rows import (
     Named,
     Node,
     Version,
-    check,
-    checks_on,
+    checks_on_node,
+    get_check,
+    get_service,
     is_too_deep,
-    key_of,
-    service,
-    services_on,
+    join_key,
+    services_on_node,
 )
 from splitbrain.impl.records import CRITICAL, Check, Service
 from splitbrain.impl.state import Command, Store
@@ -36,22 +36,22 @@ from splitbrain.impl.state import Command, Store
 TOO_DEEP = f"there is something more than {DEPTH_MAX} deep in it"
 
 
-class Impossible(Exception):
+class InvalidChange(Exception):
     """An invalid change, with Consul's error message. The caller must roll back its earlier changes."""
 
 
-FALLEN: list[Callable[[Store, int, str, str], None]] = []
+CHECK_FAILED_HOOKS: list[Callable[[Store, int, str, str], None]] = []
 """Hooks that get the node and id of each check that is set critical or removed, within the same log entry."""
-REMOVED: list[Callable[[Store, int, str], None]] = []
+NODE_REMOVED_HOOKS: list[Callable[[Store, int, str], None]] = []
 """Hooks that get the name of each removed node, within the same log entry."""
 
 
-def _touch(store: Store, index: int, *keys: str) -> None:
+def _bump_versions(store: Store, index: int, *keys: str) -> None:
     for key in keys:
         store[VERSIONS].put(index, Version(key, index))
 
 
-def _touch_node(store: Store, index: int, node: str) -> None:
+def _bump_node_versions(store: Store, index: int, node: str) -> None:
     """Bump the versions of a node and of all its services, at most once per log entry.
 
     A service that the same entry adds later bumps its own version.
@@ -59,8 +59,8 @@ def _touch_node(store: Store, index: int, node: str) -> None:
     whole = store[VERSIONS].get(f"all/{node.lower()}")
     if whole is not None and whole.index == index:
         return
-    names = {one.name.lower() for one in services_on(store, node)}
-    _touch(
+    names = {one.name.lower() for one in services_on_node(store, node)}
+    _bump_versions(
         store,
         index,
         f"all/{node.lower()}",
@@ -69,31 +69,31 @@ def _touch_node(store: Store, index: int, node: str) -> None:
     )
 
 
-def _forget(store: Store, index: int, key: str) -> None:
+def _drop_version(store: Store, index: int, key: str) -> None:
     """Drop the version of a removed node or service. Queries for it then use the version `GONE`."""
     if store[VERSIONS].get(key) is not None:
         store[VERSIONS].remove(index, key)
-    _touch(store, index, GONE)
+    _bump_versions(store, index, GONE)
 
 
 def check_names(*names: str) -> None:
-    """Raise Impossible if a name contains NUL, which separates the parts of a row's key."""
+    """Raise InvalidChange if a name contains NUL, which separates the parts of a row's key."""
     for name in names:
         if "\0" in name:
-            raise Impossible(f"{msgspec.json.encode(name).decode()} cannot be a name")
+            raise InvalidChange(f"{msgspec.json.encode(name).decode()} cannot be a name")
 
 
 def put_node(store: Store, index: int, new: Node) -> None:
-    """Register or update a node. Raises Impossible if its name is invalid or reserved by a live node."""
+    """Register or update a node. Raises InvalidChange if its name is invalid or reserved by a live node."""
     check_names(new.name, new.id)
     old = store[NODES].get(new.name.lower())
     if new.id:
         named = store[NODE_IDS].get(new.id)
         renames = named is not None and named.name != new.name.lower()
-        if old is not None and old.id != new.id and (old.id or renames) and _lives(store, old.name):
+        if old is not None and old.id != new.id and (old.id or renames) and _is_alive(store, old.name):
             taken = f"Node name {new.name} is reserved by node {old.id} with name {old.name} ({old.address})"
             who = f'"{new.id}" ({new.address})' if renames else f'"{new.id}"'
-            raise Impossible(f"failed inserting node: Error while renaming Node ID: {who}: {taken}")
+            raise InvalidChange(f"failed inserting node: Error while renaming Node ID: {who}: {taken}")
         if named is not None and renames:
             remove_node(store, index, named.name)
     if old is not None:
@@ -106,105 +106,107 @@ def put_node(store: Store, index: int, new: Node) -> None:
     store[NODES].put(index, msgspec.structs.replace(new, create_index=created, modify_index=index))
     if new.id:
         store[NODE_IDS].put(index, Named(new.id, new.name.lower()))
-    _touch(store, index, ALL_NODES)
-    _touch_node(store, index, new.name)
+    _bump_versions(store, index, ALL_NODES)
+    _bump_node_versions(store, index, new.name)
 
 
-def _lives(store: Store, node: str) -> bool:
-    seen = check(store, node, MEMBER_CHECK)
+def _is_alive(store: Store, node: str) -> bool:
+    seen = get_check(store, node, MEMBER_CHECK)
     return seen is not None and seen.status != CRITICAL
 
 
 def put_service(store: Store, index: int, new: Service) -> None:
-    """Register or update a service. Raises Impossible if a name is invalid or the node is missing."""
+    """Register or update a service. Raises InvalidChange if a name is invalid or the node is missing."""
     check_names(new.id, new.name)
     if store[NODES].get(new.node.lower()) is None:
-        raise Impossible("Missing node registration")
-    old = service(store, new.node, new.id)
+        raise InvalidChange("Missing node registration")
+    old = get_service(store, new.node, new.id)
     if old is not None:
         new = msgspec.structs.replace(new, create_index=old.create_index, modify_index=old.modify_index)
         if new == old:
             return
         if old.name.lower() != new.name.lower():
-            _take_out(store, index, old)
+            _remove_instance(store, index, old)
     created = index if old is None else old.create_index
     store[SERVICES].put(index, msgspec.structs.replace(new, create_index=created, modify_index=index))
-    store[SERVICE_IDS].put(index, Named(key_of(new.node.lower(), new.id.lower()), new.name.lower()))
-    _touch(store, index, ALL_SERVICES, f"service/{new.name.lower()}", f"node/{new.node.lower()}")
-    for one in store[CHECKS].under(key_of(new.node.lower(), new.id.lower(), "")):
+    store[SERVICE_IDS].put(index, Named(join_key(new.node.lower(), new.id.lower()), new.name.lower()))
+    _bump_versions(store, index, ALL_SERVICES, f"service/{new.name.lower()}", f"node/{new.node.lower()}")
+    for one in store[CHECKS].under(join_key(new.node.lower(), new.id.lower(), "")):
         put_check(store, index, one)  # refresh its copy of the service's name and tags
 
 
 def put_check(store: Store, index: int, new: Check) -> None:
-    """Register or update a check. Raises Impossible if an id is invalid, or its node or service is
+    """Register or update a check. Raises InvalidChange if an id is invalid, or its node or service is
     missing."""
     check_names(new.id, new.service_id)
     if store[NODES].get(new.node.lower()) is None:
-        raise Impossible("Missing node registration")
+        raise InvalidChange("Missing node registration")
     if new.service_id:
-        of = service(store, new.node, new.service_id)
+        of = get_service(store, new.node, new.service_id)
         if of is None:
-            raise Impossible("Missing service registration")
+            raise InvalidChange("Missing service registration")
         new = msgspec.structs.replace(new, service_name=of.name, service_tags=of.tags)
-    old = check(store, new.node, new.id)
+    old = get_check(store, new.node, new.id)
     if new.status == CRITICAL:
-        _fall(store, index, new)
+        _notify_check_failed(store, index, new)
     if old is not None:
         new = msgspec.structs.replace(new, create_index=old.create_index, modify_index=old.modify_index)
         if new == old:
             return
         if old.service_id != new.service_id:
             store[CHECKS].remove(index, CHECKS.key(old))
-            _check_changed(store, index, old)
+            _bump_check_versions(store, index, old)
     created = index if old is None else old.create_index
     store[CHECKS].put(index, msgspec.structs.replace(new, create_index=created, modify_index=index))
-    store[CHECK_IDS].put(index, Named(key_of(new.node.lower(), new.id.lower()), new.service_id.lower()))
-    _check_changed(store, index, new)
+    store[CHECK_IDS].put(index, Named(join_key(new.node.lower(), new.id.lower()), new.service_id.lower()))
+    _bump_check_versions(store, index, new)
 
 
-def _check_changed(store: Store, index: int, changed: Check) -> None:
-    _touch(store, index, ALL_CHECKS)
+def _bump_check_versions(store: Store, index: int, changed: Check) -> None:
+    _bump_versions(store, index, ALL_CHECKS)
     if changed.service_id:
-        _touch(store, index, f"service/{changed.service_name.lower()}", f"node/{changed.node.lower()}")
+        _bump_versions(
+            store, index, f"service/{changed.service_name.lower()}", f"node/{changed.node.lower()}"
+        )
     else:
-        _touch_node(store, index, changed.node)
+        _bump_node_versions(store, index, changed.node)
 
 
-def _fall(store: Store, index: int, fallen: Check) -> None:
-    for follow in FALLEN:
+def _notify_check_failed(store: Store, index: int, fallen: Check) -> None:
+    for follow in CHECK_FAILED_HOOKS:
         follow(store, index, fallen.node, fallen.id)
 
 
 def remove_check(store: Store, index: int, node: str, id_: str) -> None:
     """Remove a check, if it exists."""
-    old = check(store, node, id_)
+    old = get_check(store, node, id_)
     if old is not None:
         store[CHECKS].remove(index, CHECKS.key(old))
-        store[CHECK_IDS].remove(index, key_of(node.lower(), id_.lower()))
-        _check_changed(store, index, old)
-        _fall(store, index, old)
+        store[CHECK_IDS].remove(index, join_key(node.lower(), id_.lower()))
+        _bump_check_versions(store, index, old)
+        _notify_check_failed(store, index, old)
 
 
 def remove_service(store: Store, index: int, node: str, id_: str) -> None:
-    old = service(store, node, id_)
+    old = get_service(store, node, id_)
     if old is None:
         return
-    for one in store[CHECKS].under(key_of(node.lower(), id_.lower(), "")):
+    for one in store[CHECKS].under(join_key(node.lower(), id_.lower(), "")):
         remove_check(store, index, node, one.id)
-    _take_out(store, index, old)
-    store[SERVICE_IDS].remove(index, key_of(node.lower(), id_.lower()))
-    _touch(store, index, f"node/{node.lower()}")
+    _remove_instance(store, index, old)
+    store[SERVICE_IDS].remove(index, join_key(node.lower(), id_.lower()))
+    _bump_versions(store, index, f"node/{node.lower()}")
 
 
-def _take_out(store: Store, index: int, old: Service) -> None:
+def _remove_instance(store: Store, index: int, old: Service) -> None:
     """Remove one service instance from `SERVICES`, and update the versions of its service name."""
     name = old.name.lower()
     store[SERVICES].remove(index, SERVICES.key(old))
-    _touch(store, index, ALL_SERVICES)
-    if store[SERVICES].under(key_of(name, "")):
-        _touch(store, index, f"service/{name}")
+    _bump_versions(store, index, ALL_SERVICES)
+    if store[SERVICES].under(join_key(name, "")):
+        _bump_versions(store, index, f"service/{name}")
     else:
-        _forget(store, index, f"service/{name}")
+        _drop_version(store, index, f"service/{name}")
 
 
 def remove_node(store: Store, index: int, name: str) -> None:
@@ -212,18 +214,18 @@ def remove_node(store: Store, index: int, name: str) -> None:
     old = store[NODES].get(name.lower())
     if old is None:
         return
-    for one in services_on(store, name):
+    for one in services_on_node(store, name):
         remove_service(store, index, name, one.id)
-    for left in checks_on(store, name):
+    for left in checks_on_node(store, name):
         remove_check(store, index, name, left.id)
     store[NODES].remove(index, name.lower())
     if old.id:
         store[NODE_IDS].remove(index, old.id)
-    _touch(store, index, ALL_NODES)
+    _bump_versions(store, index, ALL_NODES)
     if store[VERSIONS].get(f"all/{name.lower()}") is not None:
         store[VERSIONS].remove(index, f"all/{name.lower()}")
-    _forget(store, index, f"node/{name.lower()}")
-    for follow in REMOVED:
+    _drop_version(store, index, f"node/{name.lower()}")
+    for follow in NODE_REMOVED_HOOKS:
         follow(store, index, name)
 
 
@@ -251,10 +253,10 @@ class Register(Command[str], frozen=True, tag="register"):
                 put_service(store, index, one)
             for checked in self.checks:
                 of = checked.service_id
-                if of and service(store, checked.node, of) is None:
-                    raise Impossible(f"Unknown service ID '{of}' for check ID '{checked.id}'")
+                if of and get_service(store, checked.node, of) is None:
+                    raise InvalidChange(f"Unknown service ID '{of}' for check ID '{checked.id}'")
                 put_check(store, index, checked)
-        except Impossible as error:
+        except InvalidChange as error:
             failure = str(error)
         store.end(keep=not failure)
         return failure

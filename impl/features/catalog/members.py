@@ -8,8 +8,15 @@ from collections.abc import Mapping
 from typing import Any
 
 from splitbrain.impl.features.catalog.changes import Deregister, Register
-from splitbrain.impl.features.catalog.rows import MEMBER_CHECK, NODES, Node, check, same, service
-from splitbrain.impl.features.feature import AT_A_TIME, Leader, apply_all
+from splitbrain.impl.features.catalog.rows import (
+    MEMBER_CHECK,
+    NODES,
+    Node,
+    get_check,
+    get_service,
+    is_same_row,
+)
+from splitbrain.impl.features.feature import BATCH_SIZE, Leader, apply_all
 from splitbrain.impl.features.server_tags import server_info
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.records import CRITICAL, PASSING, Check, Service
@@ -28,12 +35,12 @@ SEGMENT = "consul-network-segment"
 """A metadata key of every agent's node. Its value is always empty, because segments are not supported."""
 
 SECOND_NS = 1_000_000_000
-GATHER_NS = SECOND_NS // 20
+BATCH_DELAY_NS = SECOND_NS // 20
 """The delay for batching member changes, which come in bursts."""
 ABSENT_NS = 120 * SECOND_NS
 """How long a node stays in the catalog while gossip does not know its member, which may not have joined
 yet."""
-LOOK_AGAIN_NS = 60 * SECOND_NS
+RECONCILE_INTERVAL_NS = 60 * SECOND_NS
 """The interval between full reconciliations of all members."""
 
 
@@ -47,20 +54,20 @@ async def register_members(leader: Leader) -> None:
         now_ns = leader.clock.monotonic_ns()
         members = {member.name.lower(): member for member in leader.members()}
         if now_ns >= look_at_all_ns:
-            look_at_all_ns = now_ns + LOOK_AGAIN_NS
-            absent_since_ns = _absent(leader.store, members, absent_since_ns, now_ns)
+            look_at_all_ns = now_ns + RECONCILE_INTERVAL_NS
+            absent_since_ns = _find_absent_nodes(leader.store, members, absent_since_ns, now_ns)
             unsure = list(members.items())
         else:
             unsure = [(name, member) for name, member in members.items() if known.get(name) != member]
         wanted: dict[str, Command[Any]] = {}
         for number, (name, member) in enumerate(unsure, 1):
-            change = difference(leader.store, member)
+            change = reconcile_member(leader.store, member)
             if change is None:
                 known[name] = member
             else:
                 known.pop(name, None)
                 wanted[name] = change
-            if number % AT_A_TIME == 0:
+            if number % BATCH_SIZE == 0:
                 await asyncio.sleep(0)  # yield to the event loop
         gone = [name for name in known if name not in members]
         gone += [name for name, since_ns in absent_since_ns.items() if now_ns - since_ns >= ABSENT_NS]
@@ -75,11 +82,11 @@ async def register_members(leader: Leader) -> None:
                 log.warning("member %s is not registered: %s", name, failure)
                 known[name] = members[name]  # skip it until it changes, or until the next full pass
         # A change may need a follow-up, which the next pass makes.
-        await leader.members_change(GATHER_NS if wanted else LOOK_AGAIN_NS)
-        await leader.clock.sleep(GATHER_NS)
+        await leader.wait_for_member_change(BATCH_DELAY_NS if wanted else RECONCILE_INTERVAL_NS)
+        await leader.clock.sleep(BATCH_DELAY_NS)
 
 
-def _absent(
+def _find_absent_nodes(
     store: Store, members: Mapping[str, Member], before_ns: Mapping[str, int], now_ns: int
 ) -> dict[str, int]:
     """Return the agents' nodes that gossip does not know, each with the time when it was first missed.
@@ -90,11 +97,11 @@ def _absent(
     return {
         name.lower(): before_ns.get(name.lower(), now_ns)
         for name in nodes
-        if check(store, name, MEMBER_CHECK) is not None
+        if get_check(store, name, MEMBER_CHECK) is not None
     }
 
 
-def difference(store: Store, member: Member) -> Command[Any] | None:
+def reconcile_member(store: Store, member: Member) -> Command[Any] | None:
     """Return the command that makes the catalog match a member, or None if it already does."""
     node = store[NODES].get(member.name.lower())
     if member.status == "left":
@@ -108,21 +115,21 @@ def difference(store: Store, member: Member) -> Command[Any] | None:
         # A new node id means a wiped disk: a different node has taken the name.
         return Deregister(member.name, only_id=node.id)
     else:
-        change = _registration(node, member)
+        change = _member_registration(node, member)
     return None if _is_registered(store, change) else change
 
 
-def own_node(address: str, name: str, id_: str, meta: dict[str, str]) -> Node:
+def agent_node(address: str, name: str, id_: str, meta: dict[str, str]) -> Node:
     """Return the catalog row of an agent's node. The agent and the leader both build it here, so they
     agree."""
     tagged = dict.fromkeys(("lan", "lan_ipv4", "wan", "wan_ipv4"), address)
     return Node(name, id_, address, tagged, {SEGMENT: "", **meta})
 
 
-def _registration(node: Node | None, member: Member) -> Register:
+def _member_registration(node: Node | None, member: Member) -> Register:
     """Return the registration of a live member, preserving the node metadata that its agent has set."""
     meta = {} if node is None else node.meta
-    new = own_node(member.address[0], member.name, member.tags.get("id", ""), meta)
+    new = agent_node(member.address[0], member.name, member.tags.get("id", ""), meta)
     alive = Check(member.name, MEMBER_CHECK, MEMBER_CHECK_NAME, PASSING, "", ALIVE_OUTPUT)
     services: tuple[Service, ...] = ()
     server = server_info(member, member.tags.get("dc", ""))
@@ -137,8 +144,8 @@ def _registration(node: Node | None, member: Member) -> Register:
 def _is_registered(store: Store, change: Register) -> bool:
     """Return whether the catalog already has everything in `change`."""
     node = store[NODES].get(change.node.name.lower())
-    if node is None or (not change.skip_node_update and not same(node, change.node)):
+    if node is None or (not change.skip_node_update and not is_same_row(node, change.node)):
         return False
-    return all(same(service(store, one.node, one.id), one) for one in change.services) and all(
-        same(check(store, one.node, one.id), one) for one in change.checks
+    return all(is_same_row(get_service(store, one.node, one.id), one) for one in change.services) and all(
+        is_same_row(get_check(store, one.node, one.id), one) for one in change.checks
     )

@@ -16,10 +16,10 @@ from splitbrain.impl.features.catalog.rows import (
     NODES,
     SERVICES,
     Node,
-    checks_on,
-    key_of,
-    services_on,
-    version,
+    checks_on_node,
+    get_version,
+    join_key,
+    services_on_node,
 )
 from splitbrain.impl.records import Check, Service
 from splitbrain.impl.state import Query, Store
@@ -34,7 +34,7 @@ class Instance(msgspec.Struct, frozen=True, dict=True):
 
     @cached_property
     def texts(self) -> dict[Any, msgspec.Raw]:
-        """The cache of this instance's JSON encodings (see `catalog.encoded`)."""
+        """The cache of this instance's JSON encodings (see `catalog.cached_encoder`)."""
         return {}
 
 
@@ -48,7 +48,7 @@ class Everything(msgspec.Struct, frozen=True):
 
 class ListNodes(Query[list[Node]], frozen=True, tag="Catalog.ListNodes"):
     def answer(self, store: Store) -> tuple[int, list[Node]]:
-        return version(store, ALL_NODES), store[NODES].rows()
+        return get_version(store, ALL_NODES), store[NODES].rows()
 
 
 class ListServices(Query[dict[str, list[str]]], frozen=True, tag="Catalog.ListServices"):
@@ -58,19 +58,19 @@ class ListServices(Query[dict[str, list[str]]], frozen=True, tag="Catalog.ListSe
 
     def answer(self, store: Store) -> tuple[int, dict[str, list[str]]]:
         if self.node_meta:
-            return max(version(store, ALL_SERVICES), version(store, ALL_NODES)), self._find(store)
-        index = version(store, ALL_SERVICES)
+            return max(get_version(store, ALL_SERVICES), get_version(store, ALL_NODES)), self._find(store)
+        index = get_version(store, ALL_SERVICES)
         return index, store.remembered.get(ALL_SERVICES, index, lambda: self._find(store))
 
     def _find(self, store: Store) -> dict[str, list[str]]:
         found: dict[str, dict[str, None]] = {}
         for one in store[SERVICES]:
-            if not self.node_meta or _has(store[NODES].get(one.node.lower()), self.node_meta):
+            if not self.node_meta or _has_meta(store[NODES].get(one.node.lower()), self.node_meta):
                 found.setdefault(one.name, {}).update(dict.fromkeys(one.tags))
         return {name: sorted(tags) for name, tags in found.items()}
 
 
-def _has(node: Node | None, meta: Mapping[str, str]) -> bool:
+def _has_meta(node: Node | None, meta: Mapping[str, str]) -> bool:
     return node is not None and node.meta.items() >= meta.items()
 
 
@@ -81,19 +81,19 @@ class Instances(Query[tuple[Instance, ...]], frozen=True, tag="Health.ServiceNod
 
     def answer(self, store: Store) -> tuple[int, tuple[Instance, ...]]:
         name = f"service/{self.name.lower()}"
-        index = version(store, name)
+        index = get_version(store, name)
         return index, store.remembered.get(name, index, lambda: self._find(store))
 
     def _find(self, store: Store) -> tuple[Instance, ...]:
-        found = store[SERVICES].under(key_of(self.name.lower(), ""))
-        return tuple(_instance(store, one) for one in found)  # immutable, so it can be cached
+        found = store[SERVICES].under(join_key(self.name.lower(), ""))
+        return tuple(_build_instance(store, one) for one in found)  # immutable, so it can be cached
 
 
-def _instance(store: Store, one: Service) -> Instance:
+def _build_instance(store: Store, one: Service) -> Instance:
     node = store[NODES].get(one.node.lower())
     assert node is not None
-    of_the_node = store[CHECKS].under(key_of(one.node.lower(), "", ""))
-    own = store[CHECKS].under(key_of(one.node.lower(), one.id.lower(), ""))
+    of_the_node = store[CHECKS].under(join_key(one.node.lower(), "", ""))
+    own = store[CHECKS].under(join_key(one.node.lower(), one.id.lower(), ""))
     return Instance(node, one, (*of_the_node, *own))
 
 
@@ -103,17 +103,17 @@ class Proxies(Query[tuple[Instance, ...]], frozen=True, tag="Health.ConnectNodes
     name: str
 
     def answer(self, store: Store) -> tuple[int, tuple[Instance, ...]]:
-        index = max(version(store, key) for key in (ALL_SERVICES, ALL_CHECKS, ALL_NODES))
-        found = (one for one in store[SERVICES] if self._leads_there(one))
-        return index, tuple(_instance(store, one) for one in found)
+        index = max(get_version(store, key) for key in (ALL_SERVICES, ALL_CHECKS, ALL_NODES))
+        found = (one for one in store[SERVICES] if self._is_mesh_endpoint(one))
+        return index, tuple(_build_instance(store, one) for one in found)
 
-    def _leads_there(self, one: Service) -> bool:
+    def _is_mesh_endpoint(self, one: Service) -> bool:
         if one.kind == "connect-proxy":
-            return bool(str(_field(one.proxy, "destinationservicename")).lower() == self.name.lower())
-        return one.name.lower() == self.name.lower() and _field(one.connect, "native") is True
+            return bool(str(_get_field(one.proxy, "destinationservicename")).lower() == self.name.lower())
+        return one.name.lower() == self.name.lower() and _get_field(one.connect, "native") is True
 
 
-def _field(given: Mapping[str, Any], name: str) -> Any:
+def _get_field(given: Mapping[str, Any], name: str) -> Any:
     """Return a field of a free-form JSON object, ignoring case and underscores in its keys."""
     return next((value for key, value in given.items() if key.lower().replace("_", "") == name), None)
 
@@ -122,12 +122,12 @@ class OnNode(Query[Everything | None], frozen=True, tag="Catalog.NodeServices"):
     name: str
 
     def answer(self, store: Store) -> tuple[int, Everything | None]:
-        index = version(store, f"node/{self.name.lower()}")
+        index = get_version(store, f"node/{self.name.lower()}")
         node = store[NODES].get(self.name.lower())
         if node is None:
             return index, None
-        on_it = tuple(services_on(store, self.name))
-        return index, Everything(node, on_it, tuple(checks_on(store, self.name)))
+        on_it = tuple(services_on_node(store, self.name))
+        return index, Everything(node, on_it, tuple(checks_on_node(store, self.name)))
 
 
 class Place(msgspec.Struct, frozen=True):
@@ -141,7 +141,7 @@ class AtAddress(Query[Place | None], frozen=True, tag="Catalog.AtAddress"):
     address: str
 
     def answer(self, store: Store) -> tuple[int, Place | None]:
-        index = max(version(store, ALL_NODES), version(store, ALL_SERVICES))
+        index = max(get_version(store, ALL_NODES), get_version(store, ALL_SERVICES))
         for node in store[NODES]:
             if node.address == self.address:
                 return index, Place("node", node.name)

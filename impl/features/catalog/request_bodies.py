@@ -7,7 +7,7 @@ from uuid import UUID
 
 import msgspec
 
-from splitbrain.impl.features.catalog.changes import Deregister, Impossible, Register
+from splitbrain.impl.features.catalog.changes import Deregister, InvalidChange, Register
 from splitbrain.impl.features.catalog.rows import Node
 from splitbrain.impl.http import body
 from splitbrain.impl.http.exchange import Exchange, Route
@@ -22,17 +22,17 @@ CHECKED_BY = ("HTTP", "TCP", "UDP", "GRPC", "TTL")
 """The keys of a check's definition that determine its type."""
 
 
-class GivenAddress(msgspec.Struct, frozen=True, rename="pascal"):
+class AddressBody(msgspec.Struct, frozen=True, rename="pascal"):
     address: str = ""
     port: int = 0
 
 
-class GivenWeights(msgspec.Struct, frozen=True, rename="pascal"):
+class WeightsBody(msgspec.Struct, frozen=True, rename="pascal"):
     passing: int = 1
     warning: int = 1
 
 
-class GivenService(msgspec.Struct, frozen=True, rename="pascal"):
+class ServiceBody(msgspec.Struct, frozen=True, rename="pascal"):
     """A service in the body of a catalog registration."""
 
     id: str = ""
@@ -41,8 +41,8 @@ class GivenService(msgspec.Struct, frozen=True, rename="pascal"):
     address: str = ""
     port: int = 0
     meta: dict[str, str] = {}
-    tagged_addresses: dict[str, GivenAddress] = {}
-    weights: GivenWeights = GivenWeights()
+    tagged_addresses: dict[str, AddressBody] = {}
+    weights: WeightsBody = WeightsBody()
     enable_tag_override: bool = False
     kind: str = ""
     proxy: dict[str, Any] = {}
@@ -56,14 +56,14 @@ class GivenService(msgspec.Struct, frozen=True, rename="pascal"):
     create_index: int = 0
     modify_index: int = 0
 
-    def on(self, node: str) -> Service:
-        """Convert the body to a `Service` on `node`. Raises Impossible if it is invalid."""
+    def to_row(self, node: str) -> Service:
+        """Convert the body to a `Service` on `node`. Raises InvalidChange if it is invalid."""
         if self.kind not in KINDS:
-            raise Impossible(f"Invalid service kind {self.kind!r}: expected one of {', '.join(KINDS[1:])}")
+            raise InvalidChange(f"Invalid service kind {self.kind!r}: expected one of {', '.join(KINDS[1:])}")
         if not self.service:
-            raise Impossible("Must provide service name (Service.Service) when service ID is provided")
+            raise InvalidChange("Must provide service name (Service.Service) when service ID is provided")
         if self.address in ("0.0.0.0", "::", "[::]"):
-            raise Impossible("Invalid service address")
+            raise InvalidChange("Invalid service address")
         return Service(
             node,
             self.id or self.service,
@@ -83,7 +83,7 @@ class GivenService(msgspec.Struct, frozen=True, rename="pascal"):
         )
 
 
-class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
+class CheckBody(msgspec.Struct, frozen=True, rename="pascal"):
     node: str = ""
     check_id: str = ""
     name: str = ""
@@ -104,12 +104,12 @@ class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
     create_index: int = 0
     modify_index: int = 0
 
-    def on(self, node: str) -> Check:
-        """Convert the body to a `Check` on `node`. Raises Impossible if it is invalid."""
+    def to_row(self, node: str) -> Check:
+        """Convert the body to a `Check` on `node`. Raises InvalidChange if it is invalid."""
         if self.node and self.node.lower() != node.lower():
-            raise Impossible(f'check node "{self.node}" does not match node "{node}"')
+            raise InvalidChange(f'check node "{self.node}" does not match node "{node}"')
         if not self.check_id and not self.name:
-            raise Impossible("Must provide check ID or name")
+            raise InvalidChange("Must provide check ID or name")
         return Check(
             node,
             self.check_id or self.name,
@@ -125,7 +125,7 @@ class GivenCheck(msgspec.Struct, frozen=True, rename="pascal"):
         )
 
 
-class GivenNode(msgspec.Struct, frozen=True, rename="pascal"):
+class NodeBody(msgspec.Struct, frozen=True, rename="pascal"):
     """A node in the body of a transaction."""
 
     id: str = ""
@@ -139,48 +139,48 @@ class GivenNode(msgspec.Struct, frozen=True, rename="pascal"):
     create_index: int = 0
     modify_index: int = 0
 
-    def row(self) -> Node:
-        """Convert the body to a `Node`. Raises Impossible if its name or id is invalid."""
+    def to_row(self) -> Node:
+        """Convert the body to a `Node`. Raises InvalidChange if its name or id is invalid."""
         _check_node(self.node, self.id)
         return Node(self.node, self.id.lower(), self.address, self.tagged_addresses, self.meta)
 
 
 def _check_node(name: str, id_: str) -> None:
     if not name:
-        raise Impossible("Must provide node")
+        raise InvalidChange("Must provide node")
     if id_ and not _is_uuid(id_):
         why = "uuid string is wrong length" if len(id_) != 36 else "uuid is improperly formatted"
-        raise Impossible(f"Bad node ID: {why}")
+        raise InvalidChange(f"Bad node ID: {why}")
 
 
-class GivenRegistration(msgspec.Struct, frozen=True, rename="pascal"):
+class RegistrationBody(msgspec.Struct, frozen=True, rename="pascal"):
     id: str = ""
     node: str = ""
     address: str = ""
     tagged_addresses: dict[str, str] = {}
     node_meta: dict[str, str] = {}
-    service: GivenService | None = None
-    check: GivenCheck | None = None
-    checks: tuple[GivenCheck, ...] = ()
+    service: ServiceBody | None = None
+    check: CheckBody | None = None
+    checks: tuple[CheckBody, ...] = ()
     skip_node_update: bool = False
     datacenter: str = ""
     peer_name: str = ""
     namespace: str = ""
     partition: str = ""
 
-    def command(self) -> Register:
-        """Convert the body to a `Register` command. Raises Impossible for the error that Consul reports
+    def to_command(self) -> Register:
+        """Convert the body to a `Register` command. Raises InvalidChange for the error that Consul reports
         first."""
         _check_node(self.node, self.id)
         if not self.address and not self.skip_node_update:
-            raise Impossible("Must provide address if SkipNodeUpdate is not set")
+            raise InvalidChange("Must provide address if SkipNodeUpdate is not set")
         node = Node(self.node, self.id.lower(), self.address, self.tagged_addresses, self.node_meta)
-        services = () if self.service is None else (self.service.on(self.node),)
+        services = () if self.service is None else (self.service.to_row(self.node),)
         checks = (*self.checks, *([self.check] if self.check is not None else []))
-        return Register(node, services, tuple(one.on(self.node) for one in checks), self.skip_node_update)
+        return Register(node, services, tuple(one.to_row(self.node) for one in checks), self.skip_node_update)
 
 
-class GivenDeregistration(msgspec.Struct, frozen=True, rename="pascal"):
+class DeregistrationBody(msgspec.Struct, frozen=True, rename="pascal"):
     node: str = ""
     service_id: str = ""
     check_id: str = ""
@@ -199,10 +199,10 @@ def _is_uuid(text: str) -> bool:
 
 
 async def _register(exchange: Exchange) -> Response:
-    given = await body.read(exchange, GivenRegistration)
+    given = await body.read(exchange, RegistrationBody)
     try:
-        failure = await exchange.apply(given.command(), given.datacenter)
-    except Impossible as error:
+        failure = await exchange.apply(given.to_command(), given.datacenter)
+    except InvalidChange as error:
         failure = str(error)
     if failure:
         raise RequestFailed(failure)
@@ -210,7 +210,7 @@ async def _register(exchange: Exchange) -> Response:
 
 
 async def _deregister(exchange: Exchange) -> Response:
-    given = await body.read(exchange, GivenDeregistration)
+    given = await body.read(exchange, DeregistrationBody)
     if not given.node:
         raise RequestFailed("Must provide node")
     command = Deregister(given.node, given.service_id, given.check_id)

@@ -17,8 +17,8 @@ from splitbrain.impl.features.catalog.queries import (
     Proxies,
 )
 from splitbrain.impl.features.catalog.rows import Node
-from splitbrain.impl.features.near import nearest_first
-from splitbrain.impl.http.exchange import Exchange, Route, worth
+from splitbrain.impl.features.near import sort_by_distance
+from splitbrain.impl.http.exchange import Exchange, Route, query_headers
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.records import Check, Service
@@ -45,7 +45,7 @@ def service_json(one: Service) -> dict[str, Any]:
         "Service": one.name,
         "Tags": one.tags,
         "Address": one.address,
-        **_tagged("TaggedAddresses", one),
+        **_tagged_addresses_json("TaggedAddresses", one),
         "Meta": one.meta or None,
         "Port": one.port,
         "Weights": {"Passing": one.weight_passing, "Warning": one.weight_warning},
@@ -59,7 +59,7 @@ def service_json(one: Service) -> dict[str, Any]:
     }
 
 
-def _tagged(name: str, one: Service) -> dict[str, Any]:
+def _tagged_addresses_json(name: str, one: Service) -> dict[str, Any]:
     tagged = one.tagged_addresses.items()
     return {name: {tag: {"Address": at.address, "Port": at.port} for tag, at in tagged}} if tagged else {}
 
@@ -85,19 +85,19 @@ def check_json(one: Check) -> dict[str, Any]:
     }
 
 
-def encoded(
+def cached_encoder(
     exchange: Exchange, show: Callable[[Exchange, Instance], Mapping[str, Any]]
 ) -> Callable[[Instance], msgspec.Raw]:
     """Return a function that encodes `show`'s result as JSON, and caches it until the service changes."""
     about = show, exchange.datacenter  # another datacenter may return the same cached instances
 
-    def text(instance: Instance) -> msgspec.Raw:
+    def encode(instance: Instance) -> msgspec.Raw:
         known = instance.texts.get(about)
         if known is None:
             known = instance.texts[about] = msgspec.Raw(msgspec.json.encode(show(exchange, instance)))
         return known
 
-    return text
+    return encode
 
 
 def _flat_json(exchange: Exchange, instance: Instance) -> dict[str, Any]:
@@ -115,7 +115,7 @@ def _flat_json(exchange: Exchange, instance: Instance) -> dict[str, Any]:
         "ServiceName": one.name,
         "ServiceTags": one.tags,
         "ServiceAddress": one.address,
-        **_tagged("ServiceTaggedAddresses", one),
+        **_tagged_addresses_json("ServiceTaggedAddresses", one),
         "ServiceWeights": {"Passing": one.weight_passing, "Warning": one.weight_warning},
         "ServiceMeta": one.meta,
         "ServicePort": one.port,
@@ -128,70 +128,82 @@ def _flat_json(exchange: Exchange, instance: Instance) -> dict[str, Any]:
     }
 
 
-def node_meta(exchange: Exchange) -> dict[str, str]:
+def parse_node_meta(exchange: Exchange) -> dict[str, str]:
     """Parse the `?node-meta=key:value` parameters."""
-    wanted = (text.partition(":") for text in exchange.values("node-meta"))
+    wanted = (encode.partition(":") for encode in exchange.parameter_values("node-meta"))
     return {name: value for name, _, value in wanted}
 
 
-async def wanted_instances(exchange: Exchange, instances: Sequence[Instance]) -> Sequence[Instance]:
+async def select_instances(exchange: Exchange, instances: Sequence[Instance]) -> Sequence[Instance]:
     """Filter instances by `?tag` and `?node-meta`, and sort them by `?near`."""
-    meta, tags = node_meta(exchange), {tag.lower() for tag in exchange.values("tag")}
+    meta, tags = parse_node_meta(exchange), {tag.lower() for tag in exchange.parameter_values("tag")}
     if meta or tags:
         instances = [
             one
             for one in instances
             if one.node.meta.items() >= meta.items() and tags <= {tag.lower() for tag in one.service.tags}
         ]
-    return await nearest_first(exchange, instances, attrgetter("node.name"))
+    return await sort_by_distance(exchange, instances, attrgetter("node.name"))
 
 
-async def _nodes(exchange: Exchange) -> Response:
-    reply = await exchange.ask(ListNodes())
-    meta = node_meta(exchange)
+async def _list_nodes(exchange: Exchange) -> Response:
+    reply = await exchange.request(ListNodes())
+    meta = parse_node_meta(exchange)
     wanted = [node for node in reply.result if node.meta.items() >= meta.items()]
-    chosen = await nearest_first(exchange, wanted, attrgetter("name"))
-    return await exchange.json_chosen(chosen, lambda node: node_json(exchange, node), *worth(reply))
+    chosen = await sort_by_distance(exchange, wanted, attrgetter("name"))
+    return await exchange.json_filtered_list(
+        chosen, lambda node: node_json(exchange, node), *query_headers(reply)
+    )
 
 
-async def _services(exchange: Exchange) -> Response:
-    reply = await exchange.ask(ListServices(node_meta(exchange)))
-    return exchange.json(reply.result, *worth(reply))
+async def _list_services(exchange: Exchange) -> Response:
+    reply = await exchange.request(ListServices(parse_node_meta(exchange)))
+    return exchange.json(reply.result, *query_headers(reply))
 
 
-async def _service(exchange: Exchange) -> Response:
-    return await _shown(exchange, await exchange.ask(Instances(named(exchange, "service"))))
+async def _list_instances(exchange: Exchange) -> Response:
+    return await _instances_response(
+        exchange, await exchange.request(Instances(name_in_path(exchange, "service")))
+    )
 
 
-async def _proxies(exchange: Exchange) -> Response:
-    return await _shown(exchange, await exchange.ask(Proxies(named(exchange, "service"))))
+async def _list_proxies(exchange: Exchange) -> Response:
+    return await _instances_response(
+        exchange, await exchange.request(Proxies(name_in_path(exchange, "service")))
+    )
 
 
-async def _shown(exchange: Exchange, reply: Reply[tuple[Instance, ...]]) -> Response:
-    chosen = await wanted_instances(exchange, reply.result)
-    return await exchange.json_chosen(chosen, encoded(exchange, _flat_json), *worth(reply))
+async def _instances_response(exchange: Exchange, reply: Reply[tuple[Instance, ...]]) -> Response:
+    chosen = await select_instances(exchange, reply.result)
+    return await exchange.json_filtered_list(
+        chosen, cached_encoder(exchange, _flat_json), *query_headers(reply)
+    )
 
 
-async def _node(exchange: Exchange) -> Response:
-    reply = await exchange.ask(OnNode(named(exchange, "node")))
+async def _get_node(exchange: Exchange) -> Response:
+    reply = await exchange.request(OnNode(name_in_path(exchange, "node")))
     found = reply.result
     if found is None:
-        return exchange.json(None, *worth(reply))
-    services = {one["ID"]: one for one in filter(exchange.wants(), map(service_json, found.services))}
-    return exchange.json({"Node": node_json(exchange, found.node), "Services": services}, *worth(reply))
+        return exchange.json(None, *query_headers(reply))
+    services = {
+        one["ID"]: one for one in filter(exchange.compile_filter(), map(service_json, found.services))
+    }
+    return exchange.json(
+        {"Node": node_json(exchange, found.node), "Services": services}, *query_headers(reply)
+    )
 
 
-async def _node_services(exchange: Exchange) -> Response:
-    reply = await exchange.ask(OnNode(named(exchange, "node")))
+async def _list_node_services(exchange: Exchange) -> Response:
+    reply = await exchange.request(OnNode(name_in_path(exchange, "node")))
     found = reply.result
     if found is None:
-        return exchange.json({"Node": None, "Services": None}, *worth(reply))
-    services = list(filter(exchange.wants(), map(service_json, found.services)))
+        return exchange.json({"Node": None, "Services": None}, *query_headers(reply))
+    services = list(filter(exchange.compile_filter(), map(service_json, found.services)))
     shown = {"Node": node_json(exchange, found.node), "Services": services or None}
-    return exchange.json(shown, *worth(reply))
+    return exchange.json(shown, *query_headers(reply))
 
 
-def named(exchange: Exchange, what: str) -> str:
+def name_in_path(exchange: Exchange, what: str) -> str:
     """Return the node or service name in the request's path. Raises HttpError 400 if it is missing or
     invalid."""
     name = parse_key(exchange.path)
@@ -203,10 +215,10 @@ def named(exchange: Exchange, what: str) -> str:
 
 
 ROUTES = {
-    "/v1/catalog/nodes": Route(("GET",), _nodes),
-    "/v1/catalog/services": Route(("GET",), _services),
-    "/v1/catalog/service/": Route(("GET",), _service),
-    "/v1/catalog/connect/": Route(("GET",), _proxies),
-    "/v1/catalog/node/": Route(("GET",), _node),
-    "/v1/catalog/node-services/": Route(("GET",), _node_services),
+    "/v1/catalog/nodes": Route(("GET",), _list_nodes),
+    "/v1/catalog/services": Route(("GET",), _list_services),
+    "/v1/catalog/service/": Route(("GET",), _list_instances),
+    "/v1/catalog/connect/": Route(("GET",), _list_proxies),
+    "/v1/catalog/node/": Route(("GET",), _get_node),
+    "/v1/catalog/node-services/": Route(("GET",), _list_node_services),
 }

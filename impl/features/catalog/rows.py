@@ -53,7 +53,7 @@ def _is_deeper(value: Any, than: int) -> bool:
     return not than or any(_is_deeper(one, than - 1) for one in within)
 
 
-def key_of(*parts: str) -> str:
+def join_key(*parts: str) -> str:
     """Join the parts of a composite key with NUL, which no part may contain."""
     return "\0".join(parts)
 
@@ -61,14 +61,17 @@ def key_of(*parts: str) -> str:
 NODES = Schema("nodes", Node, lambda node: node.name.lower(), watched=False)
 NODE_IDS = Schema("node-ids", Named, attrgetter("key"), watched=False)
 SERVICES = Schema(
-    "services", Service, lambda one: key_of(one.name.lower(), one.node.lower(), one.id.lower()), watched=False
+    "services",
+    Service,
+    lambda one: join_key(one.name.lower(), one.node.lower(), one.id.lower()),
+    watched=False,
 )
 SERVICE_IDS = Schema("service-ids", Named, attrgetter("key"), watched=False)
 """A service's name, by its node and its id."""
 CHECKS = Schema(
     "checks",
     Check,
-    lambda one: key_of(one.node.lower(), one.service_id.lower(), one.id.lower()),
+    lambda one: join_key(one.node.lower(), one.service_id.lower(), one.id.lower()),
     watched=False,
 )
 CHECK_IDS = Schema("check-ids", Named, attrgetter("key"), watched=False)
@@ -79,37 +82,37 @@ ALL_NODES, ALL_SERVICES, ALL_CHECKS, GONE = "nodes", "services", "checks", "gone
 """Keys in `VERSIONS`: one for each list, and `GONE` for the last removal of a node or service."""
 
 
-def version(store: Store, key: str) -> int:
+def get_version(store: Store, key: str) -> int:
     row = store[VERSIONS].get(key) or store[VERSIONS].get(GONE)
     return 0 if row is None else row.index
 
 
-def service(store: Store, node: str, id_: str) -> Service | None:
+def get_service(store: Store, node: str, id_: str) -> Service | None:
     """Return the service instance with this id on a node, or None."""
-    named = store[SERVICE_IDS].get(key_of(node.lower(), id_.lower()))
-    return None if named is None else store[SERVICES].get(key_of(named.name, node.lower(), id_.lower()))
+    named = store[SERVICE_IDS].get(join_key(node.lower(), id_.lower()))
+    return None if named is None else store[SERVICES].get(join_key(named.name, node.lower(), id_.lower()))
 
 
-def services_on(store: Store, node: str) -> list[Service]:
-    ids = [row.key.partition("\0")[2] for row in store[SERVICE_IDS].under(key_of(node.lower(), ""))]
-    return [one for id_ in ids if (one := service(store, node, id_)) is not None]
+def services_on_node(store: Store, node: str) -> list[Service]:
+    ids = [row.key.partition("\0")[2] for row in store[SERVICE_IDS].under(join_key(node.lower(), ""))]
+    return [one for id_ in ids if (one := get_service(store, node, id_)) is not None]
 
 
-def checks_on(store: Store, node: str) -> list[Check]:
+def checks_on_node(store: Store, node: str) -> list[Check]:
     """Return a node's own checks and those of its services."""
-    return store[CHECKS].under(key_of(node.lower(), ""))
+    return store[CHECKS].under(join_key(node.lower(), ""))
 
 
-def check(store: Store, node: str, id_: str) -> Check | None:
-    named = store[CHECK_IDS].get(key_of(node.lower(), id_.lower()))
-    return None if named is None else store[CHECKS].get(key_of(node.lower(), named.name, id_.lower()))
+def get_check(store: Store, node: str, id_: str) -> Check | None:
+    named = store[CHECK_IDS].get(join_key(node.lower(), id_.lower()))
+    return None if named is None else store[CHECKS].get(join_key(node.lower(), named.name, id_.lower()))
 
 
-def same(old: Any, new: Any) -> bool:
+def is_same_row(old: Any, new: Any) -> bool:
     """Return whether `old` exists and equals `new`, ignoring their Raft indexes."""
-    return old is not None and _bare(old) == _bare(new)
+    return old is not None and _without_indexes(old) == _without_indexes(new)
 
 
-def _bare(row: Any) -> Any:
+def _without_indexes(row: Any) -> Any:
     """Return a copy of a row with its Raft indexes set to 0."""
     return msgspec.structs.replace(row, create_index=0, modify_index=0)

@@ -10,9 +10,9 @@ import msgspec
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Instance
 from splitbrain.impl.features.query.execution import Asked, Execute, Found, Resolve
-from splitbrain.impl.features.query.rows import Get, List, PreparedQuery, Put, Remove, objection
+from splitbrain.impl.features.query.rows import Get, List, PreparedQuery, Put, Remove, validation_error
 from splitbrain.impl.http import body
-from splitbrain.impl.http.exchange import Exchange, Route, worth
+from splitbrain.impl.http.exchange import Exchange, Route, query_headers
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.requests import RequestFailed
@@ -20,10 +20,10 @@ from splitbrain.impl.requests import RequestFailed
 NOT_FOUND = "Query not found"
 
 
-async def _all(exchange: Exchange) -> Response:
+async def _list_or_create(exchange: Exchange) -> Response:
     if exchange.method == "GET":
-        reply = await exchange.ask(List())
-        return await exchange.json_list(reply.result, lambda query: query, *worth(reply))
+        reply = await exchange.request(List())
+        return await exchange.json_list(reply.result, lambda query: query, *query_headers(reply))
     query = await body.read(exchange, PreparedQuery)
     if query.id:
         raise RequestFailed("ID must be empty when creating a new prepared query")
@@ -33,12 +33,12 @@ async def _all(exchange: Exchange) -> Response:
 
 
 async def _put(exchange: Exchange, query: PreparedQuery, *, is_new: bool) -> None:
-    failure = objection(query) or await exchange.apply(Put(query, is_new))
+    failure = validation_error(query) or await exchange.apply(Put(query, is_new))
     if failure:
         raise RequestFailed(failure)
 
 
-async def _one(exchange: Exchange) -> Response:
+async def _handle_query(exchange: Exchange) -> Response:
     for ending, handler in ((b"/execute", _execute), (b"/explain", _explain)):
         if exchange.path.endswith(ending):
             if exchange.method != "GET":
@@ -48,10 +48,10 @@ async def _one(exchange: Exchange) -> Response:
     if len(id_) != 36:  # probably a name instead of an id
         raise RequestFailed("failed prepared query lookup: index error: UUID must be 36 characters")
     if exchange.method == "GET":
-        reply = await exchange.ask(Get(id_))
+        reply = await exchange.request(Get(id_))
         if reply.result is None:
             raise HttpError(404, NOT_FOUND)
-        return exchange.json([reply.result], *worth(reply))
+        return exchange.json([reply.result], *query_headers(reply))
     if exchange.method == "PUT":
         query = await body.read(exchange, PreparedQuery, optional=True)
         await _put(exchange, msgspec.structs.replace(query, id=id_), is_new=False)
@@ -61,10 +61,10 @@ async def _one(exchange: Exchange) -> Response:
 
 
 async def _explain(exchange: Exchange, name: str) -> Response:
-    reply = await exchange.ask(Resolve(name), at_once=True)
+    reply = await exchange.request(Resolve(name), at_once=True)
     if reply.result is None:
         raise HttpError(404, NOT_FOUND)
-    return exchange.json({"Query": reply.result}, *worth(reply))
+    return exchange.json({"Query": reply.result}, *query_headers(reply))
 
 
 async def _execute(exchange: Exchange, name: str) -> Response:
@@ -76,15 +76,15 @@ async def _execute(exchange: Exchange, name: str) -> Response:
         raise RequestFailed(f"Bad limit: {limit!r} is not a number")
     near = parameters.get("near", "")
     node = agent.config.node_name if exchange.datacenter == agent.config.datacenter else ""
-    asked = Asked(name, node, _client(exchange), agent.new_id(), near, int(limit))
+    asked = Asked(name, node, _client_address(exchange), agent.new_id(), near, int(limit))
     here = msgspec.structs.replace(exchange.options, datacenter="", min_index=0)
-    reply = (await exchange.ask(Execute(asked, here), at_once=True)).result
+    reply = (await exchange.request(Execute(asked, here), at_once=True)).result
     if reply.result is None:
         raise HttpError(404, NOT_FOUND)
-    return exchange.json(_found_json(exchange, reply.result), *worth(reply))
+    return exchange.json(_result_json(exchange, reply.result), *query_headers(reply))
 
 
-def _client(exchange: Exchange) -> str:
+def _client_address(exchange: Exchange) -> str:
     """Return the client's IP address: the first in X-Forwarded-For, or else the connection's."""
     headers = dict(exchange.headers)
     forwarded = headers.get(b"x-forwarded-for", b"").decode(errors="replace").split(",")[0].strip()
@@ -94,8 +94,8 @@ def _client(exchange: Exchange) -> str:
         return exchange.client
 
 
-def _found_json(exchange: Exchange, found: Found) -> dict[str, Any]:
-    def shown(one: Instance) -> dict[str, Any]:
+def _result_json(exchange: Exchange, found: Found) -> dict[str, Any]:
+    def instance_json(one: Instance) -> dict[str, Any]:
         return {
             "Node": {**catalog.node_json(exchange, one.node), "Datacenter": found.datacenter},
             "Service": catalog.service_json(one.service),
@@ -104,7 +104,7 @@ def _found_json(exchange: Exchange, found: Found) -> dict[str, Any]:
 
     return {
         "Service": found.query.service.service,
-        "Nodes": [shown(one) for one in found.instances],
+        "Nodes": [instance_json(one) for one in found.instances],
         "DNS": found.query.dns,
         "Datacenter": found.datacenter,
         "PeerName": "",
@@ -113,6 +113,6 @@ def _found_json(exchange: Exchange, found: Found) -> dict[str, Any]:
 
 
 ROUTES = {
-    "/v1/query": Route(("GET", "POST"), _all),
-    "/v1/query/": Route(("GET", "PUT", "DELETE"), _one),
+    "/v1/query": Route(("GET", "POST"), _list_or_create),
+    "/v1/query/": Route(("GET", "PUT", "DELETE"), _handle_query),
 }

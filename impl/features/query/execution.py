@@ -20,14 +20,14 @@ import msgspec
 
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Instance
-from splitbrain.impl.features.near import distances
+from splitbrain.impl.features.near import distances_from
 from splitbrain.impl.features.query.rows import PreparedQuery, Wanted, resolve
 from splitbrain.impl.requests import Inquiry, Options, Reply, RequestFailed, Standing
 from splitbrain.impl.state import Query, Store
 
-ANSWER_SECONDS = 2.0
+FAILOVER_TIMEOUT_SECONDS = 2.0
 """The timeout for each failover. A slower datacenter is assumed to be partitioned."""
-OWN_PLACES = 10
+NEAR_SEARCH_LIMIT = 10
 """How many of the first results are searched for an instance on the `near` node."""
 
 log = logging.getLogger("agent.prepared_query")
@@ -82,9 +82,9 @@ class FindHere(Query[Found | None], frozen=True, tag="PreparedQuery.ExecuteHere"
         _, query = Resolve(asked.name).answer(store)
         if query is None:
             return 0, None
-        instances = find(store, query.service, asked.chance)
-        near = _node_that_is_meant(store, asked, query)
-        instances = _nearest_first(store, near, instances) if near else instances
+        instances = find_instances(store, query.service, asked.chance)
+        near = _resolve_near(store, asked, query)
+        instances = _sort_by_distance(store, near, instances) if near else instances
         told = msgspec.structs.replace(query, token="")  # any peer on the server port may send this query
         return 0, Found(told, tuple(instances[: asked.limit] if asked.limit > 0 else instances))
 
@@ -97,12 +97,12 @@ class FindThere(Query[tuple[Instance, ...]], frozen=True, tag="PreparedQuery.Exe
     limit: int
 
     def answer(self, store: Store) -> tuple[int, tuple[Instance, ...]]:
-        instances = find(store, self.wanted, self.chance)
+        instances = find_instances(store, self.wanted, self.chance)
         return 0, tuple(instances[: self.limit] if self.limit > 0 else instances)
 
 
-def find(store: Store, wanted: Wanted, chance: str) -> list[Instance]:
-    """Return the healthy instances that match `wanted`, shuffled with the seed `chance`."""
+def find_instances(store: Store, wanted: Wanted, seed: str) -> list[Instance]:
+    """Return the healthy instances that match `wanted`, shuffled with `seed`."""
     ignored = wanted.ignore_check_ids or ()
     bad = (catalog.CRITICAL, catalog.WARNING) if wanted.only_passing else (catalog.CRITICAL,)
     tags = {tag.lower() for tag in wanted.tags or ()}
@@ -113,22 +113,22 @@ def find(store: Store, wanted: Wanted, chance: str) -> list[Instance]:
         own = {tag.lower() for tag in one.service.tags}
         return (
             not any(check.status in bad and check.id not in ignored for check in one.checks)
-            and _has(one.node.meta, wanted.node_meta)
-            and _has(one.service.meta, wanted.service_meta)
+            and _has_meta(one.node.meta, wanted.node_meta)
+            and _has_meta(one.service.meta, wanted.service_meta)
             and tags <= own
             and not without & own
         )
 
     instances = [one for one in catalog.Instances(wanted.service).answer(store)[1] if is_wanted(one)]
-    Random(chance).shuffle(instances)
+    Random(seed).shuffle(instances)
     return instances
 
 
-def _has(meta: Mapping[str, str], wanted: Mapping[str, str] | None) -> bool:
+def _has_meta(meta: Mapping[str, str], wanted: Mapping[str, str] | None) -> bool:
     return meta.items() >= (wanted or {}).items()
 
 
-def _node_that_is_meant(store: Store, asked: Asked, query: PreparedQuery) -> str:
+def _resolve_near(store: Store, asked: Asked, query: PreparedQuery) -> str:
     near = asked.near or query.service.near
     if near == "_agent":
         return asked.agent
@@ -137,12 +137,12 @@ def _node_that_is_meant(store: Store, asked: Asked, query: PreparedQuery) -> str
     return near
 
 
-def _nearest_first(store: Store, near: str, instances: list[Instance]) -> list[Instance]:
-    away = distances(store, near, [one.node.name for one in instances])
+def _sort_by_distance(store: Store, near: str, instances: list[Instance]) -> list[Instance]:
+    away = distances_from(store, near, [one.node.name for one in instances])
     if away:
         order = sorted(range(len(instances)), key=away.__getitem__)
         instances = [instances[place] for place in order]
-    for place, one in enumerate(instances[:OWN_PLACES]):
+    for place, one in enumerate(instances[:NEAR_SEARCH_LIMIT]):
         if one.node.name.lower() == near.lower():
             instances[0], instances[place] = one, instances[0]
             break
@@ -178,12 +178,12 @@ async def fail_over(server: Standing, found: Found, asked: Asked, options: Optio
     request = FindThere(found.query.service, asked.chance, asked.limit)
     for datacenter in set(failover.named) - {*known, found.datacenter}:
         log.warning("%s: nobody knows a datacenter %s", found.query.name, datacenter)
-    for datacenter in _to_ask(known, failover.nearest_n, failover.named):
+    for datacenter in _failover_order(known, failover.nearest_n, failover.named):
         tried = found.failovers + 1
         found = msgspec.structs.replace(found, failovers=tried)
         try:
             elsewhere = msgspec.structs.replace(options, datacenter=datacenter)
-            async with asyncio.timeout(ANSWER_SECONDS):
+            async with asyncio.timeout(FAILOVER_TIMEOUT_SECONDS):
                 instances = (await server.request(request, elsewhere)).result
         except (RequestFailed, TimeoutError) as error:
             log.warning("%s in %s: %s", found.query.service.service, datacenter, error or "no answer")
@@ -194,5 +194,5 @@ async def fail_over(server: Standing, found: Found, asked: Asked, options: Optio
     return found
 
 
-def _to_ask(known: Sequence[str], nearest: int, named: Sequence[str]) -> list[str]:
+def _failover_order(known: Sequence[str], nearest: int, named: Sequence[str]) -> list[str]:
     return list(dict.fromkeys([*known[:nearest], *(one for one in named if one in known)]))

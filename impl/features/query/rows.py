@@ -79,11 +79,11 @@ class PreparedQuery(msgspec.Struct, frozen=True, rename="pascal"):
     create_index: int = 0
     modify_index: int = 0
 
-    def rendered(self, name: str) -> PreparedQuery:
+    def render(self, name: str) -> PreparedQuery:
         """Return this query with its template rendered for `name`, if it is a template. Raises ValueError."""
         if not self.template.type:
             return self
-        service = templates.fill(self.template, self.name, name, self.service)
+        service = templates.render(self.template, self.name, name, self.service)
         return msgspec.structs.replace(self, service=service)
 
 
@@ -92,17 +92,17 @@ KEYS = Schema("prepared-query-keys", Named, attrgetter("key"), watched=False)
 """The index of query ids by name, by template prefix, and by session."""
 
 
-def _named(name: str) -> str:
+def _name_key(name: str) -> str:
     return f"name/{name.lower()}"
 
 
-def _begun(name: str) -> str:
+def _prefix_key(name: str) -> str:
     return f"template/{name.lower()}"
 
 
-def keys_of(query: PreparedQuery) -> list[str]:
-    keys = [_named(query.name)] if query.name else []
-    keys += [_begun(query.name)] if query.template.type else []
+def index_keys(query: PreparedQuery) -> list[str]:
+    keys = [_name_key(query.name)] if query.name else []
+    keys += [_prefix_key(query.name)] if query.template.type else []
     return [*keys, *([f"session/{query.session}/{query.id}"] if query.session else [])]
 
 
@@ -117,13 +117,13 @@ def resolve(store: Store, name: str) -> PreparedQuery | None:
             raise ValueError("prepared query templates can only be resolved up by name, not by ID")
         return query
     longest = min(len(name), NAME_MAX)
-    keys = [_named(name), *(_begun(name[:length]) for length in range(longest, -1, -1))]
+    keys = [_name_key(name), *(_prefix_key(name[:length]) for length in range(longest, -1, -1))]
     found = next((row for key in keys if (row := store[KEYS].get(key)) is not None), None)
     query = None if found is None else store[QUERIES].get(found.name)
-    return None if query is None else query.rendered(name)
+    return None if query is None else query.render(name)
 
 
-def objection(query: PreparedQuery) -> str:
+def validation_error(query: PreparedQuery) -> str:
     """Validate a query without using the state. Returns Consul's error message, or "" if it is valid."""
     service, failover = query.service, query.service.failover
     if not (query.name or query.template.type or query.session):
@@ -141,17 +141,17 @@ def objection(query: PreparedQuery) -> str:
         return "Invalid prepared query: Targets cannot be populated with NearestN or Datacenters"
     if service.connect or service.peer or any(target.peer for target in failover.targets or ()):
         return "Invalid prepared query: Connect, Peer: there is no service mesh, and there are no peers"
-    wrong = _wrong_meta(service.node_meta or {}) or _wrong_ttl(query.dns.ttl)
+    wrong = _meta_error(service.node_meta or {}) or _ttl_error(query.dns.ttl)
     if wrong:
         return f"Invalid prepared query: {wrong}"
     try:
-        query.rendered(query.name)
+        query.render(query.name)
     except ValueError as error:
         return f"raft apply failed: failed compiling template: {error}"
     return ""
 
 
-def _wrong_meta(meta: dict[str, str]) -> str:
+def _meta_error(meta: dict[str, str]) -> str:
     if len(meta) > META_PAIRS_MAX:
         return f"Node metadata cannot contain more than {META_PAIRS_MAX} key/value pairs"
     for key, value in meta.items():
@@ -167,7 +167,7 @@ def _wrong_meta(meta: dict[str, str]) -> str:
     return ""
 
 
-def _wrong_ttl(ttl: str) -> str:
+def _ttl_error(ttl: str) -> str:
     try:
         ttl_ns = parse_duration(ttl) if ttl else 0
     except ValueError as error:
@@ -185,33 +185,33 @@ class Put(Command[str], frozen=True, tag="put-query"):
         query = self.query
         old = store[QUERIES].get(query.id)
         if old is None and not self.is_new:
-            return missing(query.id)
-        failure = _conflict(store, query)
+            return not_found_error(query.id)
+        failure = _conflict_error(store, query)
         if failure:
             return f"raft apply failed: {failure}"
         if old is not None:
             _remove(store, index, old)
         created = index if old is None else old.create_index
         store[QUERIES].put(index, msgspec.structs.replace(query, create_index=created, modify_index=index))
-        for key in keys_of(query):
+        for key in index_keys(query):
             store[KEYS].put(index, Named(key, query.id))
         return ""
 
 
-def missing(id_: str) -> str:
+def not_found_error(id_: str) -> str:
     return f"Cannot modify non-existent prepared query: '{id_}'"
 
 
-def _conflict(store: Store, query: PreparedQuery) -> str:
+def _conflict_error(store: Store, query: PreparedQuery) -> str:
     """Return an error message if the query's name is taken or its session has ended, and "" otherwise."""
 
     def is_taken(key: str) -> bool:
         other = store[KEYS].get(key)
         return other is not None and other.name != query.id
 
-    if query.name and is_taken(_named(query.name)):
+    if query.name and is_taken(_name_key(query.name)):
         return f"name '{query.name}' aliases an existing query name"
-    if not query.name and query.template.type and is_taken(_begun("")):
+    if not query.name and query.template.type and is_taken(_prefix_key("")):
         return "a query template with an empty name already exists"
     if UUID.fullmatch(query.name) and store[QUERIES].get(query.name.lower()) is not None:
         return f"name '{query.name}' aliases an existing query ID"
@@ -222,7 +222,7 @@ def _conflict(store: Store, query: PreparedQuery) -> str:
 
 def _remove(store: Store, index: int, query: PreparedQuery) -> None:
     store[QUERIES].remove(index, query.id)
-    for key in keys_of(query):
+    for key in index_keys(query):
         store[KEYS].remove(index, key)
 
 
@@ -234,7 +234,7 @@ class Remove(Command[str], frozen=True, tag="remove-query"):
     def apply(self, store: Store, index: int) -> str:
         query = store[QUERIES].get(self.id)
         if query is None:
-            return missing(self.id)
+            return not_found_error(self.id)
         _remove(store, index, query)
         return ""
 
@@ -247,7 +247,7 @@ def _remove_with_session(store: Store, index: int, session: Session) -> list[str
     return []
 
 
-sessions.ENDED.append(_remove_with_session)
+sessions.INVALIDATED_HOOKS.append(_remove_with_session)
 
 
 class Get(Query[PreparedQuery | None], frozen=True, tag="PreparedQuery.Get"):

@@ -33,7 +33,7 @@ class Template(msgspec.Struct, frozen=True, rename="pascal"):
     remove_empty_tags: bool = False
 
 
-def fill(template: Template, prefix: str, name: str, service: Filled) -> Filled:
+def render(template: Template, prefix: str, name: str, service: Filled) -> Filled:
     """Return `service` with all its strings interpolated for `name`.
 
     Raises ValueError if the template is invalid, which does not depend on the name.
@@ -51,7 +51,7 @@ def fill(template: Template, prefix: str, name: str, service: Filled) -> Filled:
         "agent.segment": "",
     }
 
-    def part(match: re.Match[str]) -> str:
+    def substitute(match: re.Match[str]) -> str:
         if match[0] == "$$":
             return "$"
         if match["group"]:
@@ -61,20 +61,20 @@ def fill(template: Template, prefix: str, name: str, service: Filled) -> Filled:
             raise ValueError(f"only match(N) and {', '.join(variables)} are known in ${{}}")
         return variables[match["variable"]]
 
-    def filled(value: Any, path: str) -> Any:
+    def interpolate(value: Any, path: str) -> Any:
         match value:
             case str():
                 try:
-                    return _PART.sub(part, value)
+                    return _PART.sub(substitute, value)
                 except ValueError as error:
                     raise ValueError(f"Bad format '{value}' in {path}: {error}") from None
             case dict():
-                return {key: filled(one, f"{path}.{key}") for key, one in value.items()}
+                return {key: interpolate(one, f"{path}.{key}") for key, one in value.items()}
             case list() | tuple():
-                return [filled(one, f"{path}[{number}]") for number, one in enumerate(value)]
+                return [interpolate(one, f"{path}[{number}]") for number, one in enumerate(value)]
         return value
 
-    values = filled(msgspec.to_builtins(service), "Service")
+    values = interpolate(msgspec.to_builtins(service), "Service")
     if template.remove_empty_tags:
         values["Tags"] = [tag for tag in values["Tags"] or () if tag]
     return msgspec.convert(values, type(service))

@@ -5,20 +5,20 @@ from __future__ import annotations
 from splitbrain.impl.features import COMMANDS, QUERIES, ROUTES
 from splitbrain.impl.features.acl.endpoints import NEEDS
 from splitbrain.impl.features.acl.permissions import OPEN, PERMISSIONS
-from splitbrain.impl.features.acl.visibility import ANSWERED, SHOWN
+from splitbrain.impl.features.acl.visibility import EVALUATORS, FILTERS
 from splitbrain.impl.state import Query
 
 
 def test_each_request_has_its_permission_in_a_table() -> None:
-    """Add a line to `permissions.PERMISSIONS`, or to `visibility.SHOWN` if its answers lose rows."""
-    known = {*PERMISSIONS, *OPEN, *SHOWN, *ANSWERED}
+    """Add a line to `permissions.PERMISSIONS`, or to `visibility.FILTERS` if its answers lose rows."""
+    known = {*PERMISSIONS, *OPEN, *FILTERS, *EVALUATORS}
     assert [one.__name__ for one in (*QUERIES, *COMMANDS) if one not in known] == []
 
 
 def test_each_answer_from_the_state_has_its_rule_in_a_table() -> None:
-    """Add a line to `visibility.SHOWN`: without one, only who may manage access gets the answer."""
+    """Add a line to `visibility.FILTERS`: without one, only who may manage access gets the answer."""
     asked = [one for one in QUERIES if issubclass(one, Query)]
-    assert [one.__name__ for one in asked if one not in SHOWN and one not in ANSWERED] == []
+    assert [one.__name__ for one in asked if one not in FILTERS and one not in EVALUATORS] == []
 
 
 def test_each_endpoint_of_an_agent_has_its_permission_in_a_table() -> None:

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from splitbrain.impl.commands import commands
+from splitbrain.impl.commands import load_commands
 
 ROOT = Path(__file__).parents[3]
 
@@ -22,7 +22,7 @@ ROOT = Path(__file__).parents[3]
 def test_every_command_explains_itself(typed: Any) -> None:
     listed = typed("-help")
     assert (listed.code, listed.err) == (0, "")
-    for name, command in commands().items():
+    for name, command in load_commands().items():
         if name == "agent":  # has a usage of its own
             continue
         said = typed(*name.split(), "-help")
@@ -232,7 +232,7 @@ def test_a_token_is_sent_from_where_it_is(
     given = {"flag": ["-token=of the flag"], "file": [f"-token-file={file}", "-token=x"], "variable": []}[
         place
     ]
-    client = Client(Command("", "", flags=CLIENT_FLAGS).given(given))
+    client = Client(Command("", "", flags=CLIENT_FLAGS).parse_arguments(given))
     assert client._headers["X-Consul-Token"] == f"of the {place}"
 
 

@@ -137,7 +137,7 @@ async def replay(tmp_path: Path, heard: Heard) -> None:
                 if isinstance(effect, JoinFinished):
                     joins.append(effect.error)
                 elif isinstance(effect, Query):
-                    report = await pool_keys.answer(effect.name, effect.payload)
+                    report = await pool_keys.handle_query(effect.name, effect.payload)
                     queries.append((effect.name, report.succeeded))
     assert joins == ["", ""]
     assert core.member("real").tags["role"] == "consul"

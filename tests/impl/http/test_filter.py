@@ -8,7 +8,7 @@ from urllib.parse import quote
 
 import pytest
 
-from splitbrain.impl.http.filter import wanted
+from splitbrain.impl.http.filter import compile_expression
 from splitbrain.impl.http.response import HttpError
 
 SHOWN = {
@@ -37,7 +37,7 @@ SHOWN = {
     ],
 )
 def test_an_expression_chooses(expression: str, chosen: bool) -> None:
-    assert wanted(expression)(SHOWN) is chosen
+    assert compile_expression(expression)(SHOWN) is chosen
 
 
 @pytest.mark.parametrize(
@@ -58,7 +58,7 @@ def test_an_expression_chooses(expression: str, chosen: bool) -> None:
 )
 def test_a_mistake_is_told(expression: str) -> None:
     with pytest.raises(HttpError, match="Failed to create boolean expression evaluator") as told:
-        wanted(expression)(SHOWN)
+        compile_expression(expression)(SHOWN)
     assert told.value.status == 400
 
 

@@ -88,7 +88,7 @@ async def test_a_query_that_waits_ends_with_its_token(
 async def test_who_follows_the_log_is_told_no_more_once_his_token_is_gone(
     cluster: ClusterFactory, eventually: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(endpoints, "LOOK_NS", 0)
+    monkeypatch.setattr(endpoints, "RECHECK_NS", 0)
     async with cluster(1, acl=DENY) as running:
         await ready(running, eventually)
         server = running["s1"]

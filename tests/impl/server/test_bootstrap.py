@@ -17,7 +17,7 @@ from splitbrain.impl.ports import Ports
 from splitbrain.impl.raft import Configuration
 from splitbrain.impl.raft import Server as RaftServer
 from splitbrain.impl.real_ports import SystemClock
-from splitbrain.impl.server.bootstrap import FILE, Accepted, Ballot, Founder, Ledger
+from splitbrain.impl.server.bootstrap import FILE, Accepted, Ballot, Bootstrapper, Ledger
 from splitbrain.impl.server.rpc import Unreachable
 
 EXPECT = 3
@@ -55,7 +55,7 @@ class Server:
         self.restart()
 
     def restart(self) -> None:
-        self.founder = Founder(self.info.id, self, self.disk)  # type: ignore[arg-type]
+        self.bootstrapper = Bootstrapper(self.info.id, self, self.disk)  # type: ignore[arg-type]
 
     def bootstrap(self, configuration: Configuration) -> None:
         self.core.configuration = configuration
@@ -70,18 +70,18 @@ class Lossy:
     """How one server asks the others: some questions are lost, and some answers; some lose their power."""
 
     def __init__(self, own: Server, servers: dict[str, Server], chance: random.Random, loss: float) -> None:
-        self._own, self._life = own, own.founder
+        self._own, self._life = own, own.bootstrapper
         self._servers, self._chance, self._loss = servers, chance, loss
 
     @property
-    def founder(self) -> Founder:
+    def bootstrapper(self) -> Bootstrapper:
         return self._life
 
-    async def ask(self, address: Any, inquiry: Any) -> Any:
+    async def call_server(self, address: Any, inquiry: Any) -> Any:
         try:
             return await self._ask(self._servers[address[0]], inquiry)
         finally:
-            if self._own.founder is not self._life:
+            if self._own.bootstrapper is not self._life:
                 raise PowerLost
 
     async def _ask(self, target: Server, inquiry: Any) -> Any:
@@ -116,7 +116,7 @@ async def begin(count: int, seed: int) -> tuple[set[Configuration], bool]:
             infos = [servers[name].info for name in sorted({*seen, server.info.id})]
             asking: Any = Lossy(server, servers, chance, loss=0.2 if attempt < 20 else 0.0)
             with contextlib.suppress(PowerLost):
-                if await server.founder.propose(infos, EXPECT, asking, ports):
+                if await server.bootstrapper.propose(infos, EXPECT, asking, ports):
                     return True
         return False
 
@@ -181,23 +181,25 @@ async def test_two_of_three_founders_can_begin_what_was_decided(cluster: Any) ->
 async def test_a_promise_outlives_a_power_cut() -> None:
     server = Server("s1")
     earlier, later = Ballot(1, "s2"), Ballot(2, "s3")
-    assert (await server.founder.promise(later)).ledger.promised == later
+    assert (await server.bootstrapper.promise(later)).ledger.promised == later
     server.restart()
-    assert not await server.founder.accept(Accepted(earlier, Configuration()))
-    assert (await server.founder.promise(earlier)).ledger.promised == later
+    assert not await server.bootstrapper.accept(Accepted(earlier, Configuration()))
+    assert (await server.bootstrapper.promise(earlier)).ledger.promised == later
 
 
 @pytest.mark.anyio
 async def test_of_two_that_were_accepted_the_later_one_may_have_been_decided() -> None:
     servers = {name: Server(name) for name in ("s1", "s2", "s3")}
     earlier, later = (Configuration((RaftServer(name, name),)) for name in ("s8", "s9"))
-    await servers["s1"].founder.accept(Accepted(Ballot(1, "s4"), earlier))
-    await servers["s2"].founder.accept(Accepted(Ballot(2, "s5"), later))
+    await servers["s1"].bootstrapper.accept(Accepted(Ballot(1, "s4"), earlier))
+    await servers["s2"].bootstrapper.accept(Accepted(Ballot(2, "s5"), later))
     ports = Ports(NoTime(), None, None, random.Random(1))  # type: ignore[arg-type]
     asking: Any = Lossy(servers["s3"], servers, random.Random(1), loss=0)
     seen = [one.info for one in servers.values()]
-    assert not await servers["s3"].founder.propose(seen, EXPECT, asking, ports), "it learns of the ballots"
-    assert await servers["s3"].founder.propose(seen, EXPECT, asking, ports)
+    assert not await servers["s3"].bootstrapper.propose(seen, EXPECT, asking, ports), (
+        "it learns of the ballots"
+    )
+    assert await servers["s3"].bootstrapper.propose(seen, EXPECT, asking, ports)
     ledgers = [msgspec.msgpack.decode(one.disk.files[FILE], type=Ledger) for one in servers.values()]
     assert [ledger.founded for ledger in ledgers] == [later] * 3
 
@@ -208,11 +210,11 @@ async def test_one_server_is_not_counted_as_two() -> None:
     servers = {name: Server(name) for name in ("s1", "s2", "s3")}
 
     class Asking:
-        founder = servers["s1"].founder
+        founder = servers["s1"].bootstrapper
 
-        async def ask(self, address: Any, inquiry: Any) -> Any:
+        async def call_server(self, address: Any, inquiry: Any) -> Any:
             return await inquiry.answer(servers["s3"])
 
     seen = [one.info for one in servers.values()]
     ports = Ports(NoTime(), None, None, random.Random(1))  # type: ignore[arg-type]
-    assert not await servers["s1"].founder.propose(seen, EXPECT, Asking(), ports)  # type: ignore[arg-type]
+    assert not await servers["s1"].bootstrapper.propose(seen, EXPECT, Asking(), ports)  # type: ignore[arg-type]

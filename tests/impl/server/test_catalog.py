@@ -10,9 +10,9 @@ import pytest
 
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Check, Node, OnNode, Register
-from splitbrain.impl.features.catalog.members import difference
+from splitbrain.impl.features.catalog.members import reconcile_member
 from splitbrain.impl.features.kv import Acquire
-from splitbrain.impl.features.sessions import ENDING, SESSIONS, Create, List, Renew, Session, end_expired
+from splitbrain.impl.features.sessions import ENDING, SESSIONS, Create, List, Renew, Session, expire_sessions
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.requests import Options, RequestFailed
 from splitbrain.impl.server.driver import Observers
@@ -100,7 +100,7 @@ async def test_a_member_that_cannot_be_registered_costs_one_entry_of_the_log(
         members = leader.agent.members
         monkeypatch.setattr(leader.agent._leadership, "members", lambda: [*members(), odd])
         before = int(leader.raft("applied_index"))
-        leader.agent._leadership.members_changed()
+        leader.agent._leadership.on_members_changed()
         await asyncio.sleep(0.5)
         assert int(leader.raft("applied_index")) == before + 1
 
@@ -127,7 +127,7 @@ async def test_who_leads_again_gives_all_sessions_their_time_anew() -> None:
 
     leader: Any = SimpleNamespace(store=machine.store, signs={"one": 7}, clock=Clock(), apply=apply)
     with pytest.raises(asyncio.CancelledError):
-        await end_expired(leader)
+        await expire_sessions(leader)
     assert not ended
 
 
@@ -180,5 +180,5 @@ def test_tags_of_a_member_may_be_anything() -> None:
     """One with a port that is no number ended each leader in turn."""
     tags = {"role": "consul", "dc": "dc1", "id": "x", "port": "x"}
     member = Member("odd", ("10.0.0.9", 8301), tags, "alive", False, 1, (1, 5, 2, 2, 5, 4), 0)
-    change = difference(states.empty().store, member)
+    change = reconcile_member(states.empty().store, member)
     assert isinstance(change, Register) and change.services == ()

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from splitbrain.impl.features import coordinate
 from splitbrain.impl.features.coordinate import WAITING_MAX, Get, Tell
-from splitbrain.impl.features.distances import nearest, servers
+from splitbrain.impl.features.distances import datacenters_by_distance, server_coordinates
 from splitbrain.impl.gossip import Coordinate, Member
 from splitbrain.impl.gossip.config import MILLISECOND, SECOND
 from splitbrain.impl.records import Place
@@ -21,7 +21,7 @@ from splitbrain.impl.requests import Options, RequestFailed
 async def test_agents_tell_where_they_are_whoever_leads(
     cluster: Any, eventually: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(coordinate, "TELL_NS_MIN", 100 * MILLISECOND)
+    monkeypatch.setattr(coordinate, "UPDATE_INTERVAL_NS_MIN", 100 * MILLISECOND)
     async with cluster(3, 1) as c:
         leader = await c.leader()
         follower = c.followers[0].agent
@@ -70,5 +70,5 @@ def test_datacenters_are_sorted_by_the_median_round_trip_to_their_servers() -> N
     gossip: Any = SimpleNamespace(
         coordinate=Coordinate((0.0,)), coordinate_of=places.get, members=lambda: members
     )
-    assert nearest(gossip, "here") == ["near", "far", "unknown", "unmeasured"]
-    assert list(servers(gossip)["far"]) == ["s0", "s1", "s2"]
+    assert datacenters_by_distance(gossip, "here") == ["near", "far", "unknown", "unmeasured"]
+    assert list(server_coordinates(gossip)["far"]) == ["s0", "s1", "s2"]

@@ -31,7 +31,12 @@ from splitbrain.impl.raft import (
     VoteReply,
 )
 from splitbrain.impl.real_ports import SystemClock
-from splitbrain.impl.server.driver import APPLIED_BYTES_AT_ONCE, SNAPSHOT_TURN_NS, Driver, until_turn_ns
+from splitbrain.impl.server.driver import (
+    APPLIED_BYTES_AT_ONCE,
+    SNAPSHOT_TURN_NS,
+    Driver,
+    until_snapshot_turn_ns,
+)
 from splitbrain.impl.state import StateMachine, encode_command
 from splitbrain.impl.storage import DiskFailed, Storage
 from tests.support import states
@@ -299,7 +304,7 @@ async def test_a_proposal_nobody_waits_for_any_more_is_not_made() -> None:
         disk.may_flush.set()
         await first
         await driver.propose(set_command("last"))
-        assert kv.keys(driver.machine.store, "")[1] == ["first", "last"]
+        assert kv.list_keys(driver.machine.store, "")[1] == ["first", "last"]
 
 
 async def test_a_snapshot_stands_for_the_log_that_it_covers() -> None:
@@ -384,7 +389,7 @@ async def test_a_long_command_keeps_its_place_and_nobody_from_the_leader() -> No
         barrier = asyncio.ensure_future(driver.read_barrier())
         done, _ = await asyncio.wait([*proposals[1:], barrier], timeout=0.2)
         assert not done, "who reads sees all that was committed"
-        assert kv.keys(machine.store, "")[1] == ["a"]
+        assert kv.list_keys(machine.store, "")[1] == ["a"]
         assert (driver.core.role, driver.core.term) == (Role.LEADER, term), "it does what a leader does"
         machine.ready = True
         assert await asyncio.gather(*proposals) == [True] * 3
@@ -411,7 +416,7 @@ async def test_a_snapshot_of_the_leader_takes_the_place_of_what_is_prepared(even
         more = (Entry(11, 99, EntryKind.COMMAND, set_command("last")),)
         driver.receive(AppendEntries("s2", "s1", 99, 10, 99, more, 11, 2, 0))
         await eventually(lambda: machine.last_applied == 11, "and it goes on from there")
-        assert kv.keys(machine.store, "")[1] == ["key", "last"]
+        assert kv.list_keys(machine.store, "")[1] == ["key", "last"]
 
 
 class Restoring(Preparing):
@@ -440,7 +445,7 @@ async def test_a_follower_answers_the_leader_while_it_restores_his_snapshot(even
         assert machine.last_applied < 10
         machine.ready = True
         await eventually(lambda: machine.last_applied == 11, "the snapshot is restored, and what follows it")
-        assert kv.keys(machine.store, "")[1] == ["key", "last"]
+        assert kv.list_keys(machine.store, "")[1] == ["key", "last"]
 
 
 class TakingTurns(StateMachine):
@@ -493,5 +498,5 @@ async def test_the_loss_of_leadership_wakes_those_who_wait_for_a_change() -> Non
 def test_servers_take_turns_at_large_snapshots() -> None:
     configuration = Configuration(tuple(Server(name, f"{name}:8300") for name in "abc"))
     for due_ns in range(0, 4 * SNAPSHOT_TURN_NS, SNAPSHOT_TURN_NS // 7):
-        first, second, third = sorted(until_turn_ns(name, configuration, due_ns) for name in "abc")
+        first, second, third = sorted(until_snapshot_turn_ns(name, configuration, due_ns) for name in "abc")
         assert 0 <= first < SNAPSHOT_TURN_NS == second - first == third - second

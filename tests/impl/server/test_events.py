@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from splitbrain.impl import gossip
-from splitbrain.impl.features.events import KEPT, PREFIX, Heard
+from splitbrain.impl.features.events import EVENTS_MAX, PREFIX, EventBuffer
 from splitbrain.impl.records import Event
 from tests.impl.http.conftest import Api
 
@@ -105,7 +105,7 @@ async def test_an_event_that_gossip_cannot_carry_is_refused(cluster: Any) -> Non
 
 
 def test_whatever_gossip_brings_an_agent_keeps_what_makes_sense() -> None:
-    heard = Heard("n1", None)  # type: ignore[arg-type]
+    heard = EventBuffer("n1", None)  # type: ignore[arg-type]
 
     def hear(name: str, payload: bytes) -> None:
         heard.hear(gossip.UserEvent(1, name, payload, False))
@@ -116,18 +116,18 @@ def test_whatever_gossip_brings_an_agent_keeps_what_makes_sense() -> None:
     hear(f"{PREFIX}a", b"\xc1")
     hear(f"{PREFIX}a", msgspec.msgpack.encode(Event("7", "a")))
     hear(f"{PREFIX}a", msgspec.msgpack.encode(Event("00000000-0000-4000-8000-000000000002", "a", node="(")))
-    assert heard.named("") == []
+    assert heard.with_name("") == []
     hear(f"{PREFIX}a", good)
     hear(f"{PREFIX}a", good)  # fired again, for want of an answer
-    assert len(heard.named("a")) == 1
-    for number in range(KEPT):
+    assert len(heard.with_name("a")) == 1
+    for number in range(EVENTS_MAX):
         hear(f"{PREFIX}b", msgspec.msgpack.encode(Event(f"00000000-0000-4000-8000-{100 + number:012}", "b")))
-    assert (len(heard.named("")), heard.named("a")) == (KEPT, [])
+    assert (len(heard.with_name("")), heard.with_name("a")) == (EVENTS_MAX, [])
 
 
 async def test_who_waits_for_another_list_wakes_with_the_next_event() -> None:
-    heard = Heard("n1", None)  # type: ignore[arg-type]
-    waiting = asyncio.create_task(heard.others("", 1, 20 * 10**9))
+    heard = EventBuffer("n1", None)  # type: ignore[arg-type]
+    waiting = asyncio.create_task(heard.wait_for_change("", 1, 20 * 10**9))
     await asyncio.sleep(0)
     event = Event("00000000-0000-4000-8000-000000000001", "a")
     heard.hear(gossip.UserEvent(1, f"{PREFIX}a", msgspec.msgpack.encode(event), False))

@@ -9,7 +9,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.impl.server.frames import FRAME_BYTES_MAX, RAFT, RPC, Frames
+from splitbrain.impl.server.frames import FRAME_BYTES_MAX, RAFT, RPC, FramedConnection
 
 
 class Wire(asyncio.Transport):
@@ -33,9 +33,9 @@ class Wire(asyncio.Transport):
         return len(self.written)
 
 
-def open_pair(kind: int) -> tuple[Frames, Wire, Frames, Wire, list[bytes]]:
+def open_pair(kind: int) -> tuple[FramedConnection, Wire, FramedConnection, Wire, list[bytes]]:
     """Our end, what it writes, the peer's end, what it writes, and the frames that the peer received."""
-    ours, peers = Frames(kind), Frames()
+    ours, peers = FramedConnection(kind), FramedConnection()
     our_wire, peers_wire = Wire(), Wire()
     received: list[bytes] = []
     peers.received = received.append
@@ -102,7 +102,7 @@ def test_nothing_is_received_behind_a_frame_that_was_rejected() -> None:
 
 
 def test_a_peer_that_was_gone_before_we_looked_does_no_harm() -> None:
-    frames = Frames()
+    frames = FramedConnection()
     frames.connection_made(Wire(peername=None))
     assert frames.is_open
 

@@ -16,7 +16,7 @@ from splitbrain.impl.features.acl.queries import Identity
 from splitbrain.impl.real_ports import SystemDisk
 from splitbrain.impl.requests import Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
-from splitbrain.impl.server.guard import Guard
+from splitbrain.impl.server.guard import AclGuard
 
 pytestmark = pytest.mark.anyio
 
@@ -40,7 +40,7 @@ async def test_a_token_that_was_deleted_counts_no_more_even_when_the_servers_go_
     clock = SimpleNamespace(monotonic_ns=lambda: servers.now_ns, wall_ns=lambda: servers.now_ns)
     ports = cast(Any, SimpleNamespace(clock=clock))
     config = AgentConfig(node_name="c1", node_id="", server=False, acl=acl)
-    guard = Guard(config, ports, AgentTokens(acl, cast(Any, None)), ask, ())
+    guard = AclGuard(config, ports, AgentTokens(acl, cast(Any, None)), ask, ())
 
     async def may_read() -> bool:
         try:
@@ -62,7 +62,7 @@ async def test_tokens_that_an_agent_is_told_at_once_are_all_there_after_a_restar
     acl = AclConfig(enabled=True, enable_token_persistence=True)
     disk = SystemDisk(tmp_path)
     tokens = AgentTokens(acl, disk)
-    await asyncio.gather(tokens.tell("agent", "a"), tokens.tell("default", "b"))
+    await asyncio.gather(tokens.set_token("agent", "a"), tokens.set_token("default", "b"))
     for known in (tokens, AgentTokens(acl, disk)):
         assert (known.agent, known.default) == ("a", "b")
     disk.close()

@@ -21,7 +21,7 @@ from splitbrain.impl.raft.messages import VoteReply
 from splitbrain.impl.requests import DEFAULT, Code, RequestFailed
 from splitbrain.impl.server import rpc, server_port
 from splitbrain.impl.server.bootstrap import Ballot, Begin, Promise
-from splitbrain.impl.server.frames import RAFT, RPC, Frames
+from splitbrain.impl.server.frames import RAFT, RPC, FramedConnection
 from splitbrain.impl.server.server_port import TERM_STEP_MAX
 
 pytestmark = pytest.mark.anyio
@@ -339,7 +339,7 @@ async def test_a_first_configuration_without_sense_ends_no_server(cluster: Any) 
 
 
 async def say(node: Any, request: Any) -> None:
-    clients = rpc.Clients(node.agent._ports)
+    clients = rpc.RpcClientPool(node.agent._ports)
     try:
         await clients.call((node.host, SERVER_PORT), request, DEFAULT, True, 10**9)
     finally:
@@ -352,7 +352,7 @@ async def test_a_server_that_was_told_of_terms_far_ahead_comes_back(cluster: Any
         await c.leader()
         node = c.followers[0]
         for _ in range(3):
-            frames = Frames(RAFT)
+            frames = FramedConnection(RAFT)
             await node.agent._ports.network.connect(lambda frames=frames: frames, (node.host, SERVER_PORT))
             term = node.agent.raft.term + TERM_STEP_MAX
             frames.send(encode_message(VoteReply("x", node.config.node_id, term, False)))

@@ -225,7 +225,7 @@ async def test_a_change_is_on_disk_before_it_counts_and_before_anybody_hears_of_
     disk.let_go.set()
     assert await pool.load()
     disk.let_go.clear()
-    answer = asyncio.create_task(pool.answer(keys.INSTALL, keys.encode_request(bytes((2,)) * 32)))
+    answer = asyncio.create_task(pool.handle_query(keys.INSTALL, keys.encode_request(bytes((2,)) * 32)))
     await asyncio.sleep(0)
     assert len(pool.keyring.keys) == 1 and not answer.done()
     disk.fails = True
@@ -233,7 +233,7 @@ async def test_a_change_is_on_disk_before_it_counts_and_before_anybody_hears_of_
     assert not (await answer).succeeded
     assert len(pool.keyring.keys) == 1
     disk.fails = False
-    assert (await pool.answer(keys.INSTALL, keys.encode_request(bytes((2,)) * 32))).succeeded
+    assert (await pool.handle_query(keys.INSTALL, keys.encode_request(bytes((2,)) * 32))).succeeded
     again, _ = pool_keys(tmp_path)
     assert await again.load()
     assert again.keyring.keys == pool.keyring.keys
@@ -245,7 +245,7 @@ async def test_two_keys_that_are_installed_at_once_are_both_there(tmp_path: Path
     assert await pool.load()
     disk.let_go.clear()
     new = [bytes((number,)) * 32 for number in (2, 3)]
-    answers = [asyncio.create_task(pool.answer(keys.INSTALL, keys.encode_request(key))) for key in new]
+    answers = [asyncio.create_task(pool.handle_query(keys.INSTALL, keys.encode_request(key))) for key in new]
     await asyncio.sleep(0)
     disk.let_go.set()
     assert all([(await answer).succeeded for answer in answers])
@@ -266,5 +266,5 @@ async def test_a_keyring_file_that_is_none_is_an_error_that_names_it(tmp_path: P
 async def test_without_a_keyring_file_nothing_is_written(tmp_path: Path) -> None:
     pool, disk = pool_keys(tmp_path, disable_keyring_file=True)
     assert await pool.load()  # the disk would hold it
-    assert (await pool.answer(keys.INSTALL, keys.encode_request(bytes(16)))).succeeded
+    assert (await pool.handle_query(keys.INSTALL, keys.encode_request(bytes(16)))).succeeded
     assert not disk.let_go.is_set()

@@ -14,8 +14,8 @@ from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.raft import Message, TimeoutNow, decode_message
 from splitbrain.impl.real_ports import SystemDisk, SystemNetwork, system_ports
 from splitbrain.impl.server import links as links_module
-from splitbrain.impl.server.frames import RAFT, Frames
-from splitbrain.impl.server.links import UNSENT_BYTES_MAX, WAITING_MAX, Links
+from splitbrain.impl.server.frames import RAFT, FramedConnection
+from splitbrain.impl.server.links import UNSENT_BYTES_MAX, WAITING_MAX, RaftLinks
 
 pytestmark = pytest.mark.anyio
 
@@ -25,14 +25,14 @@ class Peer:
 
     def __init__(self) -> None:
         self.received: list[Message] = []
-        self.connections: list[Frames] = []
+        self.connections: list[FramedConnection] = []
         self.changed = asyncio.Event()
 
-    def connection(self) -> Frames:
+    def connection(self) -> FramedConnection:
         peer = self
 
-        class Connection(Frames):
-            def opened(self, kind: int) -> None:
+        class Connection(FramedConnection):
+            def on_protocol_byte(self, kind: int) -> None:
                 assert kind == RAFT
                 peer.connections.append(self)
                 self.received = peer.receive
@@ -81,7 +81,7 @@ def message(number: int) -> Message:
 async def test_messages_arrive_in_order_over_one_connection(ports: Ports, network: CountingNetwork) -> None:
     peer = Peer()
     listener = await ports.network.listen(peer.connection, ("127.0.0.1", 0))
-    links = Links(ports, lambda server: listener.address)
+    links = RaftLinks(ports, lambda server: listener.address)
     for number in range(20):
         links.send(message(number))
     await peer.until_received(20)
@@ -92,7 +92,7 @@ async def test_messages_arrive_in_order_over_one_connection(ports: Ports, networ
 
 
 async def test_a_message_to_nobody_known_is_dropped(ports: Ports, network: CountingNetwork) -> None:
-    links = Links(ports, lambda server: None)
+    links = RaftLinks(ports, lambda server: None)
     links.send(message(1))
     await asyncio.sleep(0)
     assert network.attempts == 0
@@ -102,7 +102,7 @@ async def test_attempts_to_reach_a_peer_that_is_cut_off_do_not_pile_up(
     ports: Ports, network: CountingNetwork
 ) -> None:
     network.hangs = True
-    links = Links(ports, lambda server: ("127.0.0.1", 1))
+    links = RaftLinks(ports, lambda server: ("127.0.0.1", 1))
     for number in range(1000):
         links.send(message(number))
         if number % 100 == 0:
@@ -115,7 +115,7 @@ async def test_attempts_to_reach_a_peer_that_is_cut_off_do_not_pile_up(
 async def test_a_refused_connection_is_not_tried_again_at_once(
     ports: Ports, network: CountingNetwork
 ) -> None:
-    links = Links(ports, lambda server: ("127.0.0.1", 1))
+    links = RaftLinks(ports, lambda server: ("127.0.0.1", 1))
     for number in range(200):
         links.send(message(number))
         await asyncio.sleep(0)
@@ -135,7 +135,7 @@ async def test_a_peer_that_closes_whatever_it_accepts_is_not_dialled_for_each_me
 
     async with await asyncio.start_server(close, "127.0.0.1", 0) as server:
         address = server.sockets[0].getsockname()
-        links = Links(ports, lambda server: address)
+        links = RaftLinks(ports, lambda server: address)
         links.send(message(1))
         await accepted.wait()
         async with asyncio.timeout(5):
@@ -156,7 +156,7 @@ async def test_a_peer_that_is_back_is_reached_within_the_next_attempts(
     peer = Peer()
     listener = await ports.network.listen(peer.connection, ("127.0.0.1", 0))
     network.hangs = True
-    links = Links(ports, lambda server: listener.address)
+    links = RaftLinks(ports, lambda server: listener.address)
     links.send(message(1))
     async with asyncio.timeout(5):
         while links._links["s2"]._connecting is not None:
@@ -174,7 +174,7 @@ async def test_a_peer_that_is_back_is_reached_within_the_next_attempts(
 async def test_a_broken_connection_is_opened_anew(ports: Ports, network: CountingNetwork) -> None:
     peer = Peer()
     listener = await ports.network.listen(peer.connection, ("127.0.0.1", 0))
-    links = Links(ports, lambda server: listener.address)
+    links = RaftLinks(ports, lambda server: listener.address)
     links.send(message(1))
     await peer.until_received(1)
     peer.connections[0].abort()
@@ -191,7 +191,7 @@ async def test_a_peer_with_a_new_address_is_reached_there(ports: Ports, network:
     old, new = Peer(), Peer()
     listeners = [await ports.network.listen(peer.connection, ("127.0.0.1", 0)) for peer in (old, new)]
     address = listeners[0].address
-    links = Links(ports, lambda server: address)
+    links = RaftLinks(ports, lambda server: address)
     links.send(message(1))
     await old.until_received(1)
     address = listeners[1].address
@@ -210,7 +210,7 @@ async def test_what_a_peer_does_not_read_is_kept_within_bounds(ports: Ports) -> 
             cast(asyncio.ReadTransport, transport).pause_reading()
 
     listener = await ports.network.listen(Deaf, ("127.0.0.1", 0))
-    links = Links(ports, lambda server: listener.address)
+    links = RaftLinks(ports, lambda server: listener.address)
     big = TimeoutNow("s" * 100_000, "s2", 1)
     links.send(big)
     connecting = links._links["s2"]._connecting

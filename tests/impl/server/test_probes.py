@@ -14,7 +14,7 @@ import pytest
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.real_ports import SystemDisk, system_ports
 from splitbrain.impl.records import Probe
-from splitbrain.impl.server.probes import ask
+from splitbrain.impl.server.probes import run_probe
 
 pytestmark = pytest.mark.anyio
 
@@ -27,7 +27,9 @@ class Site:
 
     async def check(self, path: str, user: str = "", **settings: Any) -> str:
         return (
-            await ask(Probe("a", "a", http=f"http://{user}{self.address}{path}", **settings), self.ports)
+            await run_probe(
+                Probe("a", "a", http=f"http://{user}{self.address}{path}", **settings), self.ports
+            )
         )[0]
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from splitbrain.impl.features.cluster import Autopilot
 from splitbrain.impl.raft import AddVoter, Configuration, ConfigurationChange, RemoveServer, Server
-from splitbrain.impl.server.reconciling import Known, Newcomer, Probation, wanted_change
+from splitbrain.impl.server.reconciling import ClusterView, NonVoterHealth, StabilityTracker, choose_change
 
 SECOND_NS = 1_000_000_000
 
@@ -18,10 +18,10 @@ def members(voters: str, others: str = "") -> Configuration:
     return Configuration(tuple(Server(one, f"at {one}", one in voters) for one in voters + others))
 
 
-def known(alive: str, heard: str | None = None, **others: str) -> Known:
+def known(alive: str, heard: str | None = None, **others: str) -> ClusterView:
     heard = alive if heard is None else heard
     sets = {"alive": alive, "heard": heard, "answering": heard, **others}
-    return Known(**{name: frozenset(ids) for name, ids in sets.items()})
+    return ClusterView(**{name: frozenset(ids) for name, ids in sets.items()})
 
 
 @pytest.mark.parametrize(
@@ -54,18 +54,18 @@ def known(alive: str, heard: str | None = None, **others: str) -> Known:
     ],
 )
 def test_the_next_change(
-    configuration: Configuration, state: Known, change: ConfigurationChange | None
+    configuration: Configuration, state: ClusterView, change: ConfigurationChange | None
 ) -> None:
-    assert wanted_change(configuration, state, cleans_up=True, voters_min=0) == change
+    assert choose_change(configuration, state, cleans_up=True, voters_min=0) == change
 
 
 def test_the_dead_stay_if_the_operator_wants_them_or_so_many_voters() -> None:
     four = members("abcd")
-    assert wanted_change(four, known("abc"), cleans_up=False, voters_min=0) is None
-    assert wanted_change(four, known("abc"), cleans_up=True, voters_min=4) is None
+    assert choose_change(four, known("abc"), cleans_up=False, voters_min=0) is None
+    assert choose_change(four, known("abc"), cleans_up=True, voters_min=4) is None
 
 
-HEALTHY = Newcomer(id="d", alive=True, missing=0, silent_ns=0)
+HEALTHY = NonVoterHealth(id="d", alive=True, missing=0, silent_ns=0)
 RULES = Autopilot(max_trailing_logs=250, server_stabilization_ns=10 * SECOND_NS)
 
 
@@ -73,10 +73,10 @@ RULES = Autopilot(max_trailing_logs=250, server_stabilization_ns=10 * SECOND_NS)
     "ill", [{"alive": False}, {"missing": None}, {"missing": 251}, {"silent_ns": SECOND_NS}], ids=str
 )
 def test_a_newcomer_votes_once_it_has_been_healthy_for_long_enough(ill: dict[str, int | None]) -> None:
-    probation = Probation(0, 0)
+    probation = StabilityTracker(0, 0)
 
-    def passes(newcomer: Newcomer, second: int) -> bool:
-        return bool(probation.passed([newcomer], RULES, second * SECOND_NS))
+    def passes(newcomer: NonVoterHealth, second: int) -> bool:
+        return bool(probation.find_promotable([newcomer], RULES, second * SECOND_NS))
 
     assert not passes(replace(HEALTHY, **ill), 20)  # type: ignore[arg-type]
     assert not passes(HEALTHY, 21)
@@ -88,5 +88,5 @@ def test_a_newcomer_votes_once_it_has_been_healthy_for_long_enough(ill: dict[str
 
 def test_a_new_leader_takes_who_is_healthy_now() -> None:
     """Else a young cluster had to wait."""
-    assert Probation(0, 0).passed([HEALTHY], RULES, SECOND_NS) == {"d"}
-    assert not Probation(0, 0).passed([replace(HEALTHY, missing=251)], RULES, SECOND_NS)
+    assert StabilityTracker(0, 0).find_promotable([HEALTHY], RULES, SECOND_NS) == {"d"}
+    assert not StabilityTracker(0, 0).find_promotable([replace(HEALTHY, missing=251)], RULES, SECOND_NS)

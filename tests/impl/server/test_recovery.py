@@ -10,10 +10,10 @@ from typing import Any, ClassVar
 
 import pytest
 
-from splitbrain.impl.features.kv import keys
+from splitbrain.impl.features.kv import list_keys
 from splitbrain.impl.raft import HardState, Restored
 from splitbrain.impl.raft.membership import ERA
-from splitbrain.impl.server.recovery import FILE, BrokenPeers, recover
+from splitbrain.impl.server.recovery import FILE, InvalidPeersFile, recover
 
 pytestmark = pytest.mark.anyio
 
@@ -35,7 +35,7 @@ async def test_a_lost_quorum_is_recovered_from_by_whoever_is_left(cluster: Any, 
         await c.stop()
         file = left.directory / "peers.json"
         file.write_text('[{"id": "nobody", "address": "here"}]')
-        with pytest.raises(BrokenPeers, match=r"peers.json: 'here' is not an IP address"):
+        with pytest.raises(InvalidPeersFile, match=r"peers.json: 'here' is not an IP address"):
             await left.start()
         await left.stop()
         file.write_text(json.dumps([{"id": left.config.node_id, "address": f"{left.host}:8300"}]))
@@ -89,7 +89,7 @@ async def go_on(c: Any, ahead: Any, behind: Sequence[Any], written: int, eventua
     await leader.put("last", b"z")
     for node in left:
         await eventually(lambda node=node: node.has_applied(leader), "replicated")
-    [found] = {tuple(keys(node.agent._driver.machine.store, "")[1]) for node in left}
+    [found] = {tuple(list_keys(node.agent._driver.machine.store, "")[1]) for node in left}
     return {*found}
 
 
@@ -235,7 +235,7 @@ async def test_a_quorum_that_was_given_up_comes_back_and_changes_nothing(
         await leader.put("last", b"1")
         await eventually(lambda: all(node.has_applied(leader) for node in left), "replicated")
         for node in left:
-            assert keys(node.agent._driver.machine.store, "")[1] == ["last", "new", "old"]
+            assert list_keys(node.agent._driver.machine.store, "")[1] == ["last", "new", "old"]
         # With a later term they would be followed: who meets the terms of an era could be elected in it.
         assert {node.agent.raft.era for node in lost} == {0}
         assert leader.voters == {node.config.node_id for node in left}

@@ -14,7 +14,7 @@ from splitbrain.impl.features.kv import PAIRS, Get, Set
 from splitbrain.impl.features.status import Leader, Peers
 from splitbrain.impl.requests import DEFAULT, Code, Options, Reply, RequestFailed
 from splitbrain.impl.server import rpc
-from splitbrain.impl.server.queries import Queries
+from splitbrain.impl.server.queries import QueryExecutor
 from splitbrain.impl.state import Query
 
 pytestmark = pytest.mark.anyio
@@ -157,9 +157,9 @@ async def test_a_blocking_query_that_is_asked_again_waits_for_the_rest_of_its_ti
     cluster: Any, eventually: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     waits_ns: list[int] = []
-    answer = Queries.answer
+    answer = QueryExecutor.answer
 
-    async def noting(queries: Queries, query: Query[Any], options: Options) -> Reply[Any]:
+    async def noting(queries: QueryExecutor, query: Query[Any], options: Options) -> Reply[Any]:
         if options.min_index:
             waits_ns.append(options.wait_ns)
         return await answer(queries, query, options)
@@ -169,7 +169,7 @@ async def test_a_blocking_query_that_is_asked_again_waits_for_the_rest_of_its_ti
         follower = c.followers[0]
         await follower.put("key", b"old")
         index = (await follower.query("key")).index
-        monkeypatch.setattr(Queries, "answer", noting)
+        monkeypatch.setattr(QueryExecutor, "answer", noting)
         waiting = asyncio.ensure_future(follower.query("key", min_index=index, wait_ns=60 * SECOND_NS))
         await eventually(lambda: waits_ns, "it waits at the leader")
         await c.isolate(old)
@@ -196,7 +196,7 @@ async def test_a_client_agent_does_not_wait_for_a_server_that_gossip_calls_faile
         read = asyncio.ensure_future(client.get("key"))
         async with asyncio.timeout(20):
             with pytest.raises(
-                RequestFailed, match=rf"^rpc error .* {front.text} has failed and not answered$"
+                RequestFailed, match=rf"^rpc error .* {front.address_text} has failed and not answered$"
             ):
                 await write
             assert await read == b"value"
@@ -275,7 +275,7 @@ async def test_what_was_passed_on_is_not_passed_on_again(cluster: Any) -> None:
         follower = c.followers[0]
         for request in (WRITE, Get("key")):
             with pytest.raises(RequestFailed, match=r"^No cluster leader$") as refused:
-                await follower.agent._router.answer(request, DEFAULT, forwarded=True)
+                await follower.agent._router.handle_rpc(request, DEFAULT, forwarded=True)
             assert refused.value.code is Code.NO_LEADER
 
 

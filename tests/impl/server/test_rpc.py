@@ -17,8 +17,8 @@ from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.real_ports import SystemDisk, SystemNetwork, system_ports
 from splitbrain.impl.requests import DEFAULT, Code, Inquiry, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server import rpc
-from splitbrain.impl.server.frames import RPC, Frames
-from splitbrain.impl.server.rpc import Clients, ConnectionLost, Servant, Unreachable
+from splitbrain.impl.server.frames import RPC, FramedConnection
+from splitbrain.impl.server.rpc import ConnectionLost, RpcClientPool, RpcServer, Unreachable
 from splitbrain.impl.state import Command
 from splitbrain.impl.state.requests import decoder_of
 
@@ -52,17 +52,19 @@ def ports(tmp_path: Path) -> Ports:
 
 
 @contextlib.asynccontextmanager
-async def serving(ports: Ports, answer: rpc.Answerer) -> AsyncIterator[tuple[Clients, Address, list[Frames]]]:
+async def serving(
+    ports: Ports, answer: rpc.RpcHandler
+) -> AsyncIterator[tuple[RpcClientPool, Address, list[FramedConnection]]]:
     """A server that answers like this, clients for it, and its ends of their connections."""
-    connections: list[Frames] = []
+    connections: list[FramedConnection] = []
 
-    class Connection(Frames):
-        def opened(self, kind: int) -> None:
+    class Connection(FramedConnection):
+        def on_protocol_byte(self, kind: int) -> None:
             connections.append(self)
-            Servant(self, decode, answer)
+            RpcServer(self, decode, answer)
 
     listener = await ports.network.listen(Connection, ("127.0.0.1", 0))
-    clients = Clients(ports)
+    clients = RpcClientPool(ports)
     try:
         yield clients, listener.address, connections
     finally:
@@ -77,7 +79,7 @@ async def for_ever() -> Reply[Any]:
     return await future
 
 
-def ask(clients: Clients, address: Address, name: str, timeout_ns: int = 10 * SECOND_NS) -> Any:
+def ask(clients: RpcClientPool, address: Address, name: str, timeout_ns: int = 10 * SECOND_NS) -> Any:
     return asyncio.ensure_future(clients.call(address, Name(name), DEFAULT, False, timeout_ns))
 
 
@@ -196,7 +198,7 @@ async def test_a_connection_that_closes_before_anything_was_sent_on_it_is_unreac
             asyncio.get_running_loop().call_soon(protocol.connection_lost, None)
             return transport
 
-    clients = Clients(replace(ports, network=ClosingNetwork()))
+    clients = RpcClientPool(replace(ports, network=ClosingNetwork()))
     async with asyncio.timeout(5):
         with pytest.raises(Unreachable):
             await ask(clients, ("127.0.0.1", 1), "a")
@@ -287,7 +289,7 @@ async def test_of_a_leader_whose_term_is_over_nothing_is_expected_but_word_of_wr
         ]
         for _ in calls:
             await asked.acquire()
-        clients.give_up(address, 7, "it is over")
+        clients.abandon(address, 7, "it is over")
         with pytest.raises(ConnectionLost, match=r"^it is over$"):
             await calls[0]
         gates[b"answered"].set()
@@ -310,19 +312,19 @@ async def test_what_was_not_sent_when_a_leaders_term_ends_can_be_sent_to_another
             connecting.set()
             await may_connect.wait()
             transport = await super().connect(factory, address)
-            asyncio.get_running_loop().call_soon(clients.give_up, address, 2, "it is over")
+            asyncio.get_running_loop().call_soon(clients.abandon, address, 2, "it is over")
             return transport
 
     async def answer(request: Request[Any], options: Options, forwarded: bool) -> Reply[Any]:
         raise AssertionError("it was sent")
 
     async with serving(ports, answer) as (_, address, connections), asyncio.timeout(10):
-        clients = Clients(replace(ports, network=Slow()))
+        clients = RpcClientPool(replace(ports, network=Slow()))
         for term in (1, 2):
             write = asyncio.ensure_future(clients.call(address, Write(b""), DEFAULT, True, SECOND_NS, term))
             await connecting.wait()
             if term == 1:
-                clients.give_up(address, term, "it is over")
+                clients.abandon(address, term, "it is over")
             may_connect.set()
             with pytest.raises(Unreachable, match="it is over"):
                 await write
@@ -332,7 +334,7 @@ async def test_what_was_not_sent_when_a_leaders_term_ends_can_be_sent_to_another
 
 async def send_and_await_the_end(ports: Ports, address: Address, frame: bytes) -> None:
     lost = asyncio.Event()
-    frames = Frames(RPC)
+    frames = FramedConnection(RPC)
     frames.lost = lost.set
     await ports.network.connect(lambda: frames, address)
     frames.send(frame)
@@ -372,7 +374,7 @@ async def test_who_never_reads_the_answers_loses_the_connection_and_costs_no_mor
             connections[1].lost = gone.set
         return Reply("x" * 100_000)
 
-    class Deaf(Frames):
+    class Deaf(FramedConnection):
         def connection_made(self, transport: asyncio.BaseTransport) -> None:
             super().connection_made(transport)
             cast(asyncio.Transport, transport).pause_reading()

@@ -9,7 +9,7 @@ import uvloop
 from splitbrain.impl.real_ports import SystemDisk, system_ports
 from splitbrain.impl.requests import DEFAULT, Inquiry
 from splitbrain.impl.server import rpc
-from splitbrain.impl.server.frames import Frames
+from splitbrain.impl.server.frames import FramedConnection
 
 
 class Ping(Inquiry[str], frozen=True, tag="ping"):
@@ -23,20 +23,20 @@ def test_a_connection_that_is_made_as_its_timeout_expires_is_not_used(tmp_path, 
         timeouts.append(timeout(seconds))
         return timeouts[-1]
 
-    class Late(Frames):
+    class Late(FramedConnection):
         def connection_made(self, transport):
             super().connection_made(transport)
             timeouts[-1].reschedule(0)
 
     async def call(address):
-        clients = rpc.Clients(system_ports(SystemDisk(tmp_path)))
+        clients = rpc.RpcClientPool(system_ports(SystemDisk(tmp_path)))
         try:
             await clients.call(address, Ping(), DEFAULT, False, 10**9)
         finally:
             clients.close()
 
     monkeypatch.setattr(asyncio, "timeout", note_timeout)
-    monkeypatch.setattr(rpc, "Frames", Late)
+    monkeypatch.setattr(rpc, "FramedConnection", Late)
     with (
         socket.create_server(("127.0.0.1", 0)) as listener,
         pytest.raises(rpc.Unreachable, match="no answer"),

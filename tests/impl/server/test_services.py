@@ -22,7 +22,7 @@ from splitbrain.impl.records import Probe
 from splitbrain.impl.requests import Options, Reply
 from splitbrain.impl.server import local
 from splitbrain.impl.server.agent_tokens import AgentTokens
-from splitbrain.impl.server.probes import ask, run_program
+from splitbrain.impl.server.probes import run_probe, run_program
 from splitbrain.impl.settings.load import load
 from tests.impl.http.conftest import Api
 
@@ -285,7 +285,7 @@ async def test_whatever_a_check_is_told_to_ask_it_finds_something(
     """What it raised ended it, and its status stayed for ever."""
     disk = SystemDisk(tmp_path)
     try:
-        assert (await ask(probe, system_ports(disk)))[0] == "critical"
+        assert (await run_probe(probe, system_ports(disk)))[0] == "critical"
         await eventually(lambda: not _runs("sleep", SECONDS), "no process stays")
     finally:
         disk.close()
@@ -381,7 +381,7 @@ async def test_who_is_well_again_while_another_goes_stays(
     cluster: Any, eventually: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Who had been ill for long was looked up before the first of them was gone."""
-    monkeypatch.setattr(local, "LOOK_NS", 10**7)
+    monkeypatch.setattr(local, "REAP_INTERVAL_NS", 10**7)
     async with cluster(1, 1) as c:
         await c.leader()
         agent = c["c1"].agent
@@ -391,7 +391,7 @@ async def test_who_is_well_again_while_another_goes_stays(
         deregister = agent.local.deregister
 
         async def slowly(id_: str) -> None:
-            agent.local.hear("service:b", "passing", "")
+            agent.local.update_ttl_check("service:b", "passing", "")
             await deregister(id_)
 
         monkeypatch.setattr(agent.local, "deregister", slowly)
@@ -477,7 +477,7 @@ async def test_what_the_disk_does_not_take_has_not_happened(
                 assert (await refused(agent, path, content))[0] == 500
             with pytest.raises(OSError, match="No space"):
                 await agent.local.register(Service("c1", "web", "web"), (), "another's token")
-        assert agent.local._registrars == {}
+        assert agent.local._registration_tokens == {}
         assert (list(agent.local.services), list(agent.local.checks)) == (["web"], ["service:web"])
 
 

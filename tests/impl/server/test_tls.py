@@ -19,7 +19,7 @@ from splitbrain.impl.raft import Configuration, Server
 from splitbrain.impl.real_ports import system_ports
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server.bootstrap import Begin
-from splitbrain.impl.settings.files import checked
+from splitbrain.impl.settings.files import validate
 from splitbrain.impl.tls.settings import BrokenTls, Contexts, Door, TlsConfig, read
 from tests.support.agents import Node
 from tests.support.certificates import Authority
@@ -160,9 +160,9 @@ async def test_a_client_agent_has_no_say_in_how_the_cluster_begins(cluster: Any,
         await client.start()
         taken_over = Begin(Configuration((Server(server.config.node_id, f"{server.host}:8300"),)))
         with pytest.raises(RequestFailed, match="not a request"):
-            await client.agent._router.ask((server.host, 8300), taken_over)
+            await client.agent._router.call_server((server.host, 8300), taken_over)
         assert not server.agent.raft.configuration.servers
-        assert await server.agent._router.ask((server.host, 8300), taken_over), "as servers do"
+        assert await server.agent._router.call_server((server.host, 8300), taken_over), "as servers do"
 
 
 async def test_without_names_any_certificate_of_the_authority_is_a_servers(
@@ -231,7 +231,7 @@ async def test_the_https_api_is_for_who_has_a_certificate_and_takes_new_ones(
 
 
 def settings(given: dict[str, Any]) -> TlsConfig:
-    read_here = checked(given, "here", [])
+    read_here = validate(given, "here", [])
     return read(read_here.get)
 
 

@@ -36,7 +36,7 @@ from splitbrain.impl.gossip import keys
 from splitbrain.impl.records import Event
 from splitbrain.impl.requests import Code, Options, Reply, RequestFailed
 from splitbrain.impl.server import rpc
-from splitbrain.impl.server.routing import _Silent
+from splitbrain.impl.server.routing import _NoResponse
 from tests.impl.http.conftest import Api
 from tests.support.acl import ACCESSOR, DENY, ROOT, SECRET, ask, make_token, ready, refused
 from tests.support.agents import QUICK_GOSSIP, Cluster, Node, QuickRaft, Switch, eventually
@@ -137,7 +137,7 @@ async def test_an_event_whose_answer_is_lost_between_datacenters_is_not_sent_aga
         await dc1.switch.cut(there.host, here.host)
         event = msgspec.msgpack.encode(Event("00000000-0000-4000-8000-000000000001", "a"))
         firing = asyncio.ensure_future(here.agent.request(Fire("a", event), THERE))
-        await eventually(lambda: there.agent.events.named("a"), "it arrives")
+        await eventually(lambda: there.agent.events.with_name("a"), "it arrives")
         dc1.switch.reset(there.host, here.host)
         with pytest.raises(RequestFailed, match=r"^rpc error making call: EOF$") as told:
             await firing
@@ -222,9 +222,9 @@ async def test_each_server_of_a_datacenter_is_asked_whoever_else_asks_there(
             if address == third.address:
                 return Reply(None)
             if address == second.address:  # another request fails here, and then is refused by the third
-                servers.failed(second)
-                servers.failed(third)
-            raise _Silent("no answer")
+                servers.mark_failed(second)
+                servers.mark_failed(third)
+            raise _NoResponse("no answer")
 
         monkeypatch.setattr(here._router, "_call", call)
         await here.request(Get("key"), THERE)
@@ -250,7 +250,9 @@ async def test_a_datacenter_that_is_sent_what_another_is_asked_does_not_pass_it_
     async with datacenters((1, 0), (1, 0)) as (dc1, dc2):
         await introduce(dc1, dc2)
         with pytest.raises(RequestFailed, match="No path to datacenter"):
-            await dc1["s1"].agent._router.answer(Get("key"), Options("dc2", crossed=True), forwarded=False)
+            await dc1["s1"].agent._router.handle_rpc(
+                Get("key"), Options("dc2", crossed=True), forwarded=False
+            )
 
 
 async def test_a_pool_refuses_the_members_of_another_kind(datacenters: Any) -> None:

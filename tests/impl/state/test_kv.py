@@ -113,7 +113,7 @@ def test_deleting_a_tree_leaves_one_tombstone_and_touches_nothing_else() -> None
     state = machine(
         Set("a", b""), Set("a/1", b""), Set("a/2", b""), Set("b", b""), Delete("a/1"), DeleteTree("a/")
     )
-    assert kv.keys(state.store, "") == (6, ["a", "b"])
+    assert kv.list_keys(state.store, "") == (6, ["a", "b"])
     assert len(state.store[TOMBSTONES]) == 1
     assert kv.get_tree(state.store, "a")[0] == 6
     assert kv.get_tree(state.store, "a/1")[0] == 6
@@ -129,13 +129,13 @@ def test_deleting_everything_needs_no_tombstone() -> None:
 def test_keys_sort_as_their_utf_8_bytes_do() -> None:
     keys = ["", "A", "a", "a/", "a/b", "z", "é", "\uffff", "\U0001f600"]
     state = machine(*(Set(key, b"") for key in reversed(keys)))
-    assert kv.keys(state.store, "")[1] == keys == sorted(keys, key=str.encode)
+    assert kv.list_keys(state.store, "")[1] == keys == sorted(keys, key=str.encode)
 
 
 def test_a_separator_shortens_keys_to_the_first_one_behind_the_prefix() -> None:
     state = machine(*(Set(key, b"") for key in ["a", "a/b/c", "a/b/d", "a/e", "a/f/g", "b/h"]))
-    assert kv.keys(state.store, "", "/") == (6, ["a", "a/", "b/"])
-    assert kv.keys(state.store, "a/", "/") == (5, ["a/b/", "a/e", "a/f/"])
-    assert kv.keys(state.store, "a/", "") == (5, ["a/b/c", "a/b/d", "a/e", "a/f/g"])
-    assert kv.keys(state.store, "a", "/b")[1] == ["a", "a/b", "a/e", "a/f/g"]
-    assert kv.keys(state.store, "x", "/") == (6, [])
+    assert kv.list_keys(state.store, "", "/") == (6, ["a", "a/", "b/"])
+    assert kv.list_keys(state.store, "a/", "/") == (5, ["a/b/", "a/e", "a/f/"])
+    assert kv.list_keys(state.store, "a/", "") == (5, ["a/b/c", "a/b/d", "a/e", "a/f/g"])
+    assert kv.list_keys(state.store, "a", "/b")[1] == ["a", "a/b", "a/e", "a/f/g"]
+    assert kv.list_keys(state.store, "x", "/") == (6, [])

@@ -176,7 +176,7 @@ class KVComparison(RuleBasedStateMachine):
             if key.startswith(prefix):
                 head, found, _ = key[len(prefix) :].partition(separator or "\0")
                 expected.add(prefix + head + found)
-        assert kv.keys(self.state.store, prefix, separator)[1] == sorted(expected)
+        assert kv.list_keys(self.state.store, prefix, separator)[1] == sorted(expected)
 
     @invariant()
     def answers_are_those_of_the_model(self) -> None:
