@@ -146,7 +146,7 @@ def parse_node_identities(texts: Sequence[str]) -> list[AclObject]:
 
 def link_flags(kind: str, prefix: str = "", about: str = "may be given several times") -> tuple[Flag, Flag]:
     return (
-        Flag(f"{prefix}{kind}-id", f"Id of a {kind}, or its beginning: {about}.", (), "id"),
+        Flag(f"{prefix}{kind}-id", f"Id of a {kind}, or a prefix of it: {about}.", (), "id"),
         Flag(f"{prefix}{kind}-name", f"Name of a {kind}: {about}.", (), "name"),
     )
 

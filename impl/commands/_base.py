@@ -63,7 +63,7 @@ class Flag:
         return text
 
 
-FORMAT = Flag("format", "pretty, for people, or json, for programs.", "pretty", "format")
+FORMAT = Flag("format", "The output format: pretty or json.", "pretty", "format")
 
 
 @dataclass(frozen=True, slots=True)

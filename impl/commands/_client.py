@@ -31,9 +31,9 @@ CLIENT_FLAGS = (
     Flag("token", "ACL token. Default: CONSUL_HTTP_TOKEN, or the agent's own."),
     Flag("token-file", "File that contains the token. Default: CONSUL_HTTP_TOKEN_FILE.", value="file"),
     Flag("ca-file", "Certificates of the trusted CAs. Default: CONSUL_CACERT.", value="file"),
-    Flag("ca-path", "Folder of such certificates. Default: CONSUL_CAPATH.", value="folder"),
+    Flag("ca-path", "Directory of CA certificates. Default: CONSUL_CAPATH.", value="directory"),
     Flag("client-cert", "Certificate to show to the agent. Default: CONSUL_CLIENT_CERT.", value="file"),
-    Flag("client-key", "Its key. Default: CONSUL_CLIENT_KEY.", value="file"),
+    Flag("client-key", "Key of the client certificate. Default: CONSUL_CLIENT_KEY.", value="file"),
     Flag("tls-server-name", "Name that the agent's certificate must have. Default: CONSUL_TLS_SERVER_NAME."),
 )
 SERVER_FLAGS = (

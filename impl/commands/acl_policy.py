@@ -98,14 +98,14 @@ def _list(given: Arguments) -> None:
 ID = Flag("id", "The policy's id, or a prefix of it.", value="id")
 NAME = Flag("name", "The policy's name.", value="name")
 CONTENT = (
-    Flag("description", "What it is for.", None, "text"),
+    Flag("description", "A description of the policy.", None, "text"),
     Flag(
         "valid-datacenter",
         "A datacenter in which the policy is valid. Default: all. May be given several times.",
         (),
         "name",
     ),
-    Flag("rules", "In HCL or JSON; from a file with @FILE, or from standard input with -.", None, "rules"),
+    Flag("rules", "The rules, in HCL or JSON. @FILE reads a file, and - standard input.", None, "rules"),
 )
 
 COMMANDS = (

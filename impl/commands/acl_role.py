@@ -110,7 +110,7 @@ def _list(given: Arguments) -> None:
 ID = Flag("id", "The role's id, or a prefix of it.", value="id")
 NAME = Flag("name", "The role's name.", value="name")
 CONTENT = (
-    Flag("description", "What it is for.", value="text"),
+    Flag("description", "A description of the role.", value="text"),
     *acl.link_flags("policy"),
     *acl.identity_flags(),
 )

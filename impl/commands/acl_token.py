@@ -208,7 +208,7 @@ COMMANDS = (
         flags=(
             Flag("accessor", "Accessor id, a UUID. Default: a new one.", value="id"),
             Flag("secret", "Secret id, a UUID. Default: a new one.", value="id"),
-            Flag("local", "For this datacenter alone.", False),
+            Flag("local", "Make the token valid only in this datacenter.", False),
             DESCRIPTION,
             *acl.link_flags("policy"),
             *acl.link_flags("role"),

@@ -90,7 +90,7 @@ COMMANDS = (
         "List the nodes",
         _list_nodes,
         flags=(
-            Flag("detailed", "Show whole ids, all addresses and meta data.", False),
+            Flag("detailed", "Show full ids, all addresses and metadata.", False),
             Flag("near", "Sort by distance from this node; _agent is the agent's own node.", value="node"),
             NODE_META,
             Flag("service", "Only nodes with this service.", value="name"),

@@ -39,7 +39,7 @@ COMMANDS = (
         "Gossip carries an event to all agents of the datacenter. The filters select the agents that "
         "deliver it.",
         (
-            Flag("name", "Of the event.", value="name"),
+            Flag("name", "The event's name.", value="name"),
             Flag("node", "Only agents whose name matches.", value="regexp"),
             Flag("service", "Only agents with a service whose name matches.", value="regexp"),
             Flag("tag", "With -service: only services with a matching tag.", value="regexp"),

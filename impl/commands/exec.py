@@ -12,4 +12,4 @@ def _refuse_exec(given: Arguments) -> None:
     )
 
 
-COMMANDS = (Command("exec", "Run a command on all nodes: switched off", _refuse_exec, "COMMAND"),)
+COMMANDS = (Command("exec", "Run a command on all nodes (always disabled)", _refuse_exec, "COMMAND"),)

@@ -17,4 +17,4 @@ def _print_info(given: Arguments) -> None:
             print_line(f"\t{name} = {value}")
 
 
-COMMANDS = (Command("info", "Show the agent's figures", _print_info, flags=CLIENT_FLAGS),)
+COMMANDS = (Command("info", "Show the agent's statistics", _print_info, flags=CLIENT_FLAGS),)

@@ -176,7 +176,7 @@ COMMANDS = (
             Flag("detailed", "Show indexes, flags and session as well.", False),
             Flag("keys", "List only the names of keys with this prefix, up to the next separator.", False),
             Flag("recurse", "Read all keys with this prefix.", False),
-            Flag("separator", "With -keys.", "/", "text"),
+            Flag("separator", "With -keys: the separator at which keys are cut.", "/", "text"),
             *HTTP_FLAGS,
         ),
     ),

@@ -88,7 +88,9 @@ class Lock:
                 self._client.request_json("PUT", f"/v1/kv/{self._key}", release=self._session)
             self._client.request_json("PUT", f"/v1/session/destroy/{self._session}")
         except (ErrorResponse, NoResponse) as error:
-            print_error(f"the lock is free {2 * TTL_SECONDS} s after there is a leader again: {error}")
+            print_error(
+                f"cannot release the lock; it expires {2 * TTL_SECONDS} s after a leader is back: {error}"
+            )
 
 
 def _run_lock(given: Arguments) -> int:
@@ -167,14 +169,14 @@ COMMANDS = (
             Flag("child-exit-code", "Exit with 2 if the command fails.", False),
             Flag("name", "The session's name. Default: derived from the command."),
             Flag("pass-stdin", "Pass standard input to the command.", False),
-            Flag("shell", "A shell (SHELL) runs the command.", True),
+            Flag("shell", "Run the command in a shell (SHELL).", True),
             Flag(
                 "monitor-retry",
                 "Accepted and ignored: the lock counts as lost as soon as its session may have ended.",
                 3,
                 "number",
             ),
-            Flag("verbose", "Taken, and not needed.", False),
+            Flag("verbose", "Accepted and ignored.", False),
             *HTTP_FLAGS,
         ),
     ),

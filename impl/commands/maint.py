@@ -48,8 +48,8 @@ COMMANDS = (
         "until it is disabled, even across restarts. Without flags, the command lists everything under "
         "maintenance.",
         flags=(
-            Flag("enable", "Begin.", False),
-            Flag("disable", "End.", False),
+            Flag("enable", "Enable maintenance mode.", False),
+            Flag("disable", "Disable maintenance mode.", False),
             Flag("reason", "With -enable: the reason for the maintenance.", value="text"),
             Flag("service", "Only the service with this id.", value="id"),
             *CLIENT_FLAGS,

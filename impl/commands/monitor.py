@@ -35,7 +35,7 @@ COMMANDS = (
         about="Streams the agent's log. The level may be more detailed than the agent's own.",
         flags=(
             Flag("log-level", "trace, debug, info, warn or error.", "INFO", "level"),
-            Flag("log-json", "A JSON object a line.", False),
+            Flag("log-json", "Print one JSON object per line.", False),
             *CLIENT_FLAGS,
         ),
     ),

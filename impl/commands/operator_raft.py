@@ -93,7 +93,7 @@ COMMANDS = (
     ),
     Command(
         "operator raft transfer-leader",
-        "Have another server lead",
+        "Transfer leadership to another server",
         _transfer_leader,
         flags=(
             Flag("id", "The server's id. Default: the most up-to-date server.", value="id"),

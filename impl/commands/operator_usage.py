@@ -50,7 +50,7 @@ def _print_table(
 
 
 COMMANDS = (
-    Command("operator usage", "How much there is"),
+    Command("operator usage", "Show usage statistics"),
     Command(
         "operator usage instances",
         "Count services and their instances",
@@ -58,7 +58,7 @@ COMMANDS = (
         flags=(
             Flag("billable", "Only ordinary services.", False),
             Flag("connect", "Only the instances of a service mesh.", False),
-            Flag("all-datacenters", "Of all datacenters.", False),
+            Flag("all-datacenters", "Count in all datacenters.", False),
             *HTTP_FLAGS,
         ),
     ),

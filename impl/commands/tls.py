@@ -132,10 +132,10 @@ COMMANDS = (
         about="Creates a certificate for servers, for client agents, or for commands (cli).",
         flags=(
             Flag("server", "Create a server certificate. Its holder can act as a server.", False),
-            Flag("client", "For a client agent.", False),
-            Flag("cli", "For commands, and other clients of the HTTPS API.", False),
+            Flag("client", "Create a certificate for a client agent.", False),
+            Flag("cli", "Create a certificate for commands and other clients of the HTTPS API.", False),
             Flag("ca", "The authority's certificate.", f"{DOMAIN}-agent-ca.pem", "file"),
-            Flag("key", "Its key.", f"{DOMAIN}-agent-ca-key.pem", "file"),
+            Flag("key", "The authority's private key.", f"{DOMAIN}-agent-ca-key.pem", "file"),
             Flag("dc", "The datacenter.", "dc1", "name"),
             Flag("domain", "The cluster's DNS domain.", "consul", "domain"),
             Flag("node", "With -server: also for NODE.server.DC.DOMAIN.", value="name"),

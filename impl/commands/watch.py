@@ -81,21 +81,21 @@ def _run_handler(words: Sequence[str], shell: bool, found: Any, index: int) -> b
 COMMANDS = (
     Command(
         "watch",
-        "Do something whenever something changes",
+        "Run a command whenever a query's result changes",
         _watch,
         "[COMMAND...]",
         "Runs a command at once and after each change. The command gets the data as JSON on standard input, "
         "and the index in CONSUL_INDEX. Without a command, watch prints the data once and exits.",
         (
             Flag("type", "key, keyprefix, services, nodes, service, checks or event.", value="type"),
-            Flag("key", "Which one, of -type=key.", value="key"),
-            Flag("prefix", "Of the keys, of -type=keyprefix.", value="prefix"),
+            Flag("key", "The key to watch, for -type=key.", value="key"),
+            Flag("prefix", "The prefix to watch, for -type=keyprefix.", value="prefix"),
             Flag("service", "The service to watch, for -type=service and -type=checks.", value="name"),
             Flag("tag", "A tag of the service. May be given several times.", (), "tag"),
             Flag("passingonly", "true: only instances that pass their checks.", value="true|false"),
-            Flag("state", "Of the checks.", value="state"),
-            Flag("name", "Of the event.", value="name"),
-            Flag("shell", "A shell (SHELL) runs the command.", True),
+            Flag("state", "The check state to watch, for -type=checks.", value="state"),
+            Flag("name", "The event name to watch, for -type=event.", value="name"),
+            Flag("shell", "Run the command in a shell (SHELL).", True),
             *HTTP_FLAGS,
         ),
     ),

@@ -77,7 +77,7 @@ class DnsServer:
         try:
             return await respond(self._agent, self._random, message, client=client, stream=stream)
         except Exception:
-            log.exception("a bug: no answer to %s", message.hex())
+            log.exception("internal error while answering %s", message.hex())
             return None
 
     def _make_tcp_protocol(self) -> asyncio.Protocol:

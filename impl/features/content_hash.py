@@ -60,7 +60,7 @@ def _hash(value: Any) -> int:
             return _hash_unordered(value.items())
         case _GoStruct():
             return _hash(value.name) ^ _hash_unordered(value.fields.items())
-    raise TypeError(f"nothing in a service is like {value!r}")
+    raise TypeError(f"cannot hash {value!r}")
 
 
 def _hash_unordered(items: Iterable[tuple[str, Any]]) -> int:

@@ -67,7 +67,7 @@ class EventBuffer:
             event = _decode(told.payload)
             UUID(event.id)  # `list_index` needs a UUID
             if told.name != PREFIX + event.name:  # ACLs authorized only the outer name
-                raise ValueError(f"it calls itself {event.name!r}")
+                raise ValueError(f"its payload has the name {event.name!r}")
             if not self._matches_filters(event):
                 return
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:

@@ -41,7 +41,7 @@ def find_inconsistency(rows: Rows) -> str:
         return "a check refers to a missing service"
     for schema, expected in _expected_indexes(all_of):
         if not set(all_of(schema).values()).issuperset(expected):
-            return f"there is something that {schema.name} do not lead to"
+            return f"the index {schema.name} lacks an entry"
     return ""
 
 

@@ -118,7 +118,7 @@ class CheckDefinition(msgspec.Struct, frozen=True, rename="pascal"):
         if not (script or self.http or self.tcp) and ttl_ns <= 0:
             raise _invalid_check_error("TTL must be > 0 for TTL checks")
         if self.tcp and not self.tcp.rpartition(":")[2].isdecimal():
-            raise _invalid_check_error(f"{self.tcp!r} is no host and port")
+            raise _invalid_check_error(f"{self.tcp!r} is not HOST:PORT")
         try:
             catalog.check_names(self.check_id, self.id, name, self.name)
         except catalog.InvalidChange as error:

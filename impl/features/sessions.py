@@ -292,7 +292,7 @@ class SessionBody(msgspec.Struct, frozen=True, rename="pascal"):
         except (ValueError, OverflowError) as error:
             raise HttpError(400, f"Request decode failed: {error}") from None
         if not 0 <= delay_ns <= DURATION_NS_MAX:
-            raise HttpError(400, "Request decode failed: LockDelay is no duration that there can be")
+            raise HttpError(400, "Request decode failed: LockDelay is out of range")
         return delay_ns * SECOND_NS if delay_ns < 1000 else delay_ns
 
 

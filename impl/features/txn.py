@@ -128,7 +128,7 @@ class Read(Query[Outcome], frozen=True, tag="Txn.Read"):
 
     def __post_init__(self) -> None:
         if not is_read_only(self.operations):
-            raise ValueError("what changes something needs a place in the log")
+            raise ValueError("a read-only transaction cannot contain a write")
 
     def answer(self, store: Store) -> tuple[int, Outcome]:
         return store[kv.PAIRS].index, run(store, 0, self.operations)

@@ -98,6 +98,6 @@ def _check_depth(value: Any, left: int) -> None:
     """Raise ValueError if `value` is nested more than `left` levels deep."""
     if isinstance(value, dict | list):
         if not left:
-            raise ValueError(f"there is something more than {DEPTH_MAX} deep in it")
+            raise ValueError(f"a value is nested more than {DEPTH_MAX} levels deep")
         for one in value.values() if isinstance(value, dict) else value:
             _check_depth(one, left - 1)

@@ -43,7 +43,7 @@ class _Parser:
         while text[position:].strip():
             token = _TOKEN.match(text, position)
             if token is None:
-                raise self._syntax_error(f"{text[position:].strip()[:20]!r} makes no sense")
+                raise self._syntax_error(f"{text[position:].strip()[:20]!r} is not valid syntax")
             self._tokens.append((token.lastgroup or "", token[token.lastgroup or 0]))
             position = token.end()
         self._at = 0
@@ -52,7 +52,7 @@ class _Parser:
     def parse(self) -> Predicate:
         wanted = self._parse_or()
         if self._at < len(self._tokens):
-            raise self._syntax_error(f"{self._peek()!r} is one too many")
+            raise self._syntax_error(f"unexpected {self._peek()!r}")
         return wanted
 
     def _syntax_error(self, why: str) -> HttpError:
@@ -123,7 +123,7 @@ class _Parser:
         if not negated and (self._accept("==") or self._accept("!=")):
             unequal = self._tokens[self._at - 1][1] == "!="
             return _make_comparison(path, _equals, self._parse_value(), unequal)
-        raise self._syntax_error(f"nothing is asked of {'.'.join(path)}")
+        raise self._syntax_error(f"an operator must follow {'.'.join(path)}")
 
     def _parse_value(self) -> str:
         if self._at >= len(self._tokens):
@@ -189,7 +189,7 @@ def _contains(value: Any, text: str) -> bool:
     if isinstance(value, str | Mapping):
         return text in value
     if value is not None and not isinstance(value, Sequence):
-        raise HttpError(400, f"Failed to create boolean expression evaluator: {value!r} contains nothing")
+        raise HttpError(400, f"Failed to create boolean expression evaluator: {value!r} is not a collection")
     return text in map(_to_text, value or ())
 
 

@@ -76,7 +76,7 @@ class _LimitedProtocol(HttpToolsProtocol):
             self._counted_address = address
             self._deadline = self.loop.call_later(KEEP_ALIVE_SECONDS, transport.close)
         else:
-            log.warning("%s has as many connections as it may have: one more is refused", address)
+            log.warning("refused a connection from %s: it has reached its connection limit", address)
             self._refuse(_TOO_MANY_CONNECTIONS)
 
     def connection_lost(self, exc: Exception | None) -> None:

@@ -105,4 +105,4 @@ class AgentTokens:
                 await self._disk.replace(FILE, msgspec.json.encode(add_version(overriding, FORMAT_VERSION)))
             self._api_tokens = overriding
         self.default = self._get("default")
-        log.info("has another token: %s", NAMES[name])
+        log.info("updated the agent's token: %s", NAMES[name])

@@ -192,12 +192,14 @@ class Bootstrapper:
         Raises RequestFailed if the configuration has no voter.
         """
         if not configuration.voters:  # it would be persisted, and crash the server at every start
-            raise RequestFailed("no first configuration: nobody votes")
+            raise RequestFailed("the initial configuration has no voter")
         async with self._write_lock:
             if self._ledger.founded is None:
                 await self._save_ledger(msgspec.structs.replace(self._ledger, founded=configuration))
         if configuration.get(self._server) is not None and not self.has_cluster:
-            log.info("the cluster begins with %s", ", ".join(one.address for one in configuration.servers))
+            log.info(
+                "bootstrapping the cluster with %s", ", ".join(one.address for one in configuration.servers)
+            )
             self._driver.bootstrap(configuration)
 
     async def _save_ledger(self, ledger: Ledger) -> None:

@@ -75,7 +75,7 @@ class FramedConnection(asyncio.Protocol):
         while self._transport is not None and size - start >= _LENGTH.size:
             (length,) = _LENGTH.unpack_from(data, start)
             if length > FRAME_BYTES_MAX:
-                self.reject(f"a frame of {length} bytes; at most {FRAME_BYTES_MAX} are taken")
+                self.reject(f"a frame of {length} bytes; the limit is {FRAME_BYTES_MAX}")
                 break
             first, end = start + _LENGTH.size, start + _LENGTH.size + length
             if size < end:

@@ -142,7 +142,7 @@ class AclGuard:
             now_ns = self._ports.clock.wall_ns()
             expired = [token.accessor for token in self._store[TOKENS] if token.is_expired(now_ns)]
             if expired:
-                log.info("%d tokens have expired, and go", len(expired))
+                log.info("deleting %d expired tokens", len(expired))
                 await leader.apply(RemoveTokens(tuple(expired[:REAPED_AT_ONCE])))
 
     # --- Resolving tokens

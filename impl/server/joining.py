@@ -44,7 +44,7 @@ async def join_configured(
         tries += 1
         if len(failed) < len(errors):
             joined += len(errors) - len(failed)
-            log.info("joined the pool by %d addresses", joined)
+            log.info("joined the pool through %d addresses", joined)
         if failed:
             text = "; ".join(f"{host_port(*address)}: {error}" for address, error in failed.items())
             if not joined and tries == tries_max:

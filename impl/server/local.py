@@ -402,7 +402,7 @@ class Local:
                 tries += 1
                 if not error.is_rate_limited or tries == LIMITED_TRIES:
                     raise
-                log.warning("the catalog is behind this agent: %s", error)
+                log.warning("the catalog sync is rate-limited: %s", error)
             await self._ports.clock.sleep(SECOND_NS)
 
     def _token_of(self, row: Service | Check) -> str:
@@ -447,7 +447,7 @@ class Local:
         if not (changed.services or changed.checks) and changed.skip_node_update:
             return True
         if not self._config.acl.enabled and not (await self._request(changed)).result:
-            log.info("the catalog has %s of this agent", _describe_registration(changed))
+            log.info("synced %s to the catalog", _describe_registration(changed))
             return True
         return await self._register_each(changed) and self._config.acl.enabled
 
@@ -477,11 +477,9 @@ class Local:
                 failure = str(error)
             if failure:
                 failures += 1
-                log.warning(
-                    "the catalog does not take %s of this agent: %s", _describe_registration(part), failure
-                )
+                log.warning("the catalog rejected %s: %s", _describe_registration(part), failure)
             else:
-                log.info("the catalog has %s of this agent", _describe_registration(part))
+                log.info("synced %s to the catalog", _describe_registration(part))
         return not failures
 
     def _adopt_catalog_tags(self, services: dict[str, Service]) -> None:

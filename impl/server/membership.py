@@ -64,7 +64,9 @@ class Identify(Inquiry[Identity], frozen=True, tag="Membership.Identify"):
         identity = server.identity()
         if self.cluster and identity.cluster not in ("", self.cluster):
             log.error(
-                "another cluster (%s) wants this server, which is of %s", self.cluster, identity.cluster
+                "another cluster (%s) tried to add this server, which belongs to %s",
+                self.cluster,
+                identity.cluster,
             )
         return identity
 
@@ -257,7 +259,7 @@ class Membership:
             known = {peer.id for peer in core.configuration.servers}
             ours = identity.era == core.era and not known.isdisjoint(identity.peers)
         if identity.peers and not ours:
-            why = f"it is of another cluster ({identity.cluster}): empty its data directory to add it"
+            why = f"it belongs to another cluster ({identity.cluster}): empty its data directory to add it"
             return self._refuse(server, "foreign", why)
         self._refused.pop(server.id, None)
         return True
@@ -306,7 +308,9 @@ class Membership:
                 while not await self._is_removed():
                     await self._ports.clock.sleep(REMOVAL_POLL_NS)
         except TimeoutError:
-            log.warning("not taken out of the cluster in time: the others still count on this server")
+            log.warning(
+                "not removed from the Raft configuration in time: the quorum still includes this server"
+            )
 
     async def _is_removed(self) -> bool:
         """Return whether another server's Raft configuration excludes this server.

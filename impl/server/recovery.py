@@ -85,7 +85,10 @@ async def recover(disk: Disk, restored: Restored) -> Recovery | None:
         disk.remove(FILE)
         # Write again to sync the directory: `peers.json` must not reappear after a power cut.
         await disk.replace(KEPT, kept)
-        log.warning("goes on with %s", ", ".join(server.address for server in recovery.configuration.servers))
+        log.warning(
+            "recovering the cluster with the servers %s",
+            ", ".join(server.address for server in recovery.configuration.servers),
+        )
         return recovery
     if KEPT in disk.names():
         return msgspec.msgpack.decode(disk.read(KEPT), type=Recovery)

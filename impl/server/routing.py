@@ -349,7 +349,7 @@ class Router:
         if self._forwarding_to is not None:
             _, term, address = self._forwarding_to
             self._forwarding_to = None
-            why = f"{address[0]}:{address[1]} leads no more and has not answered"
+            why = f"{address[0]}:{address[1]} lost leadership and has not answered"
             self._clients.abandon(address, term, why)
 
     # --- Forwarding to another datacenter

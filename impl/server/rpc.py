@@ -326,7 +326,7 @@ class _RpcClient:
         try:
             body = msgspec.Raw(_encode(request))
         except RecursionError:  # the decoder of the HTTP body allowed deeper nesting
-            raise RequestFailed("there is something too deep in it to be passed on", Code.REFUSED) from None
+            raise RequestFailed("the request is nested too deeply to be forwarded", Code.REFUSED) from None
         self._next_id += 1
         call_id = self._next_id
         future: asyncio.Future[Reply[Any]] = asyncio.get_running_loop().create_future()

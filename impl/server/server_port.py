@@ -122,7 +122,12 @@ class ServerPort:
                 connection.reject(f"its term is {message.term}, and ours {self._driver.core.term}")
                 return
             # Advance by one bounded step, so that a member whose term is far ahead can eventually rejoin.
-            log.warning("%s has term %d, and we %d", message.source, message.term, self._driver.core.term)
+            log.warning(
+                "%s has term %d, far ahead of this server's term %d",
+                message.source,
+                message.term,
+                self._driver.core.term,
+            )
             message = AppendReply(message.source, message.target, term_max, rejected=True, index=0)
         self._driver.receive(message)
 
@@ -172,7 +177,7 @@ class _Connection(FramedConnection):
             return
         super().data_received(data)
         if self.unfinished_bytes > BUFFER_CHECK_BYTES and not self._port.has_buffer_space():
-            self.reject(f"{self.unfinished_bytes} bytes of a frame have come, and there are too many such")
+            self.reject(f"{self.unfinished_bytes} bytes of an incomplete frame exceed the buffer limit")
 
     def _begin_tls(self) -> None:
         context = self._port.tls().rpc_in

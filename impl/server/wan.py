@@ -159,7 +159,7 @@ class WanPool:
                 and (name, id_) not in settled
             ):
                 found[name] = (
-                    f"Member '{name}' is of another cluster ({cluster}) that is called {datacenter}, too"
+                    f"Member '{name}' belongs to another cluster ({cluster}) that is also called {datacenter}"
                 )
         return found
 
@@ -195,7 +195,9 @@ class WanPool:
             errors = dict(zip(missing, await self.pool.join(missing), strict=True)) if missing else {}
             failed = {(address, error) for address, error in errors.items() if error}
             for address, error in sorted(failed - logged):
-                log.warning("%s:%d is in the LAN pool, and cannot join this one: %s", *address, error)
+                log.warning(
+                    "%s:%d is in the LAN pool, but cannot be joined to the WAN pool: %s", *address, error
+                )
             logged = failed
             pause_ns = min(2 * pause_ns, FLOOD_INTERVAL_NS) if failed else FLOOD_RETRY_NS
             await self._wait_for_flood_request(pause_ns if failed else FLOOD_INTERVAL_NS)
@@ -206,8 +208,8 @@ class WanPool:
             datacenter, cluster = member.tags.get("dc"), member.tags.get("cluster")
             if datacenter == self._config.datacenter and cluster not in ("", self._cluster()):
                 log.error(
-                    "%s is of another cluster that is called %s, too: they refuse each other until one of "
-                    "them has another name",
+                    "%s belongs to another cluster that is also called %s: they refuse each other until "
+                    "one of them is renamed",
                     member.name,
                     datacenter,
                 )

@@ -24,7 +24,7 @@ _FLAGS: Mapping[str, tuple[str, Key]] = {key.flag: (name, key) for name, key in 
 _OTHER_FLAGS: Mapping[str, Key] = {
     "dev": Key(Kind.SWITCH, "Development mode: a single server on loopback that stores nothing"),
     "config-file": Key(Kind.TEXTS, "Read this file, or all files of this directory"),
-    "config-dir": Key(Kind.TEXTS, "The same"),
+    "config-dir": Key(Kind.TEXTS, "The same as -config-file"),
     "config-format": Key(Kind.TEXT, "json or hcl; overrides the files' extensions"),
     "hcl": Key(Kind.TEXTS, "A fragment of HCL that overrides the configuration files"),
 }

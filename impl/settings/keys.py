@@ -116,7 +116,7 @@ KEYS: dict[str, Key] = {
         "The number of servers that bootstrap the cluster together", "bootstrap-expect"
     ),
     "retry_join": _text_list_key("Join this agent, and retry until that succeeds", "retry-join"),
-    "retry_interval": _duration_key("Between two tries", "retry-interval"),
+    "retry_interval": _duration_key("The time between attempts of -retry-join", "retry-interval"),
     "retry_max": _number_key("Exit after this many failed attempts to join; 0: never", "retry-max"),
     "start_join": _text_list_key("Try once to join this agent at the start", "join"),
     "retry_join_wan": _text_list_key(
@@ -145,9 +145,9 @@ KEYS: dict[str, Key] = {
     "serf_lan": _text_key("The address for gossip within the datacenter, if not -bind", "serf-lan-bind"),
     "serf_wan": _text_key("The address for gossip between datacenters, if not -bind", "serf-wan-bind"),
     "client_addr": _text_key("The addresses to listen on for HTTP and DNS, separated by spaces", "client"),
-    "addresses.http": _text_key("The same for HTTP alone; also unix:///path"),
-    "addresses.dns": _text_key("The same for DNS alone"),
-    "addresses.https": _text_key("The same for HTTPS alone"),
+    "addresses.http": _text_key("The addresses for HTTP, which override -client; also unix:///path"),
+    "addresses.dns": _text_key("The addresses for DNS, which override -client"),
+    "addresses.https": _text_key("The addresses for HTTPS, which override -client"),
     "addresses.grpc": _ignored_key(NO_GRPC, TEXT),
     "addresses.grpc_tls": _ignored_key(NO_GRPC, TEXT),
     "ports.http": _number_key("The port of the HTTP API; -1: none", "http-port"),
@@ -165,7 +165,7 @@ KEYS: dict[str, Key] = {
     "ports.expose_min_port": _ignored_key(NO_MESH, NUMBER),
     "ports.expose_max_port": _ignored_key(NO_MESH, NUMBER),
     "unix_sockets.user": _text_key("The numeric user id of a unix socket in `addresses.http`"),
-    "unix_sockets.group": _text_key("Its group: a number"),
+    "unix_sockets.group": _text_key("The socket's numeric group id"),
     "unix_sockets.mode": _text_key("The socket's mode, such as 0660"),
     "serf_lan_allowed_cidrs": _refused_key(
         "gossip is accepted from every address; use a firewall", TEXTS, flag="serf-lan-allowed-cidrs"
@@ -175,7 +175,7 @@ KEYS: dict[str, Key] = {
     ),
     "translate_wan_addrs": _ignored_key("responses always have LAN addresses", SWITCH, False),
     # HTTP
-    "http_config.response_headers": Key(NAMED, "Headers of every answer"),
+    "http_config.response_headers": Key(NAMED, "Headers to add to every response"),
     "http_config.block_endpoints": _text_list_key("Path prefixes that are answered with 403"),
     "http_config.allow_write_http_from": _text_list_key(
         "Networks that may write, like 10.0.0.0/8", "allow-write-http-from"
@@ -193,15 +193,13 @@ KEYS: dict[str, Key] = {
     "limits.rpc_max_conns_per_client": _number_key(
         "Other agents' connections from one address; 0: any number"
     ),
-    "limits.kv_max_value_size": _number_key("Bytes of a value"),
-    "limits.txn_max_req_len": _number_key("Bytes of a transaction"),
-    "limits.https_handshake_timeout": _duration_key("For the TLS handshake of an HTTPS client"),
-    "limits.rpc_handshake_timeout": _duration_key("For the handshake on the server port"),
-    "limits.rpc_client_timeout": _duration_key(
-        "For a server's answer, in addition to a blocking query's wait"
-    ),
+    "limits.kv_max_value_size": _number_key("The largest KV value, in bytes"),
+    "limits.txn_max_req_len": _number_key("The largest transaction, in bytes"),
+    "limits.https_handshake_timeout": _duration_key("The timeout for the TLS handshake of an HTTPS client"),
+    "limits.rpc_handshake_timeout": _duration_key("The timeout for the handshake on the server port"),
+    "limits.rpc_client_timeout": _duration_key("The RPC timeout, in addition to a blocking query's wait"),
     "limits.rpc_rate": Key(FRACTION, "Requests a second that this agent makes; -1: no limit"),
-    "limits.rpc_max_burst": _number_key("Requests that it may make at once"),
+    "limits.rpc_max_burst": _number_key("The burst size for `limits.rpc_rate`"),
     "limits.request_limits.mode": _text_key("disabled, permissive (only count) or enforcing"),
     "limits.request_limits.read_rate": Key(FRACTION, "Reads a second that this server takes; -1: no limit"),
     "limits.request_limits.write_rate": Key(FRACTION, "Writes a second that this server takes; -1: no limit"),
@@ -231,7 +229,7 @@ KEYS: dict[str, Key] = {
         f"gossip_{pool}.{name}": key
         for pool in ("lan", "wan")
         for name, key in {
-            "probe_interval": _duration_key("Between two probes"),
+            "probe_interval": _duration_key("The time between two probes"),
             "probe_timeout": _duration_key("The time before a probe is repeated through other members"),
             "gossip_interval": _duration_key("The time between two rounds of gossip"),
             "gossip_nodes": _number_key("Agents that receive each round of gossip"),
@@ -255,12 +253,12 @@ KEYS: dict[str, Key] = {
         f"tls.{door}.{name}": key
         for door in ("defaults", "internal_rpc", "https")
         for name, key in {
-            "ca_file": _text_key("Whose certificates are good"),
-            "ca_path": _text_key("The same, as a directory of files"),
+            "ca_file": _text_key("The file with the trusted CA certificates"),
+            "ca_path": _text_key("A directory of trusted CA certificates"),
             "cert_file": _text_key("This agent's certificate"),
-            "key_file": _text_key("The key of it"),
-            "tls_min_version": _text_key("TLSv1_2, if nothing is said"),
-            "tls_cipher_suites": _text_key("With commas between them"),
+            "key_file": _text_key("The private key of this agent's certificate"),
+            "tls_min_version": _text_key("The oldest TLS version to accept (default: TLSv1_2)"),
+            "tls_cipher_suites": _text_key("The allowed cipher suites, separated by commas"),
             "verify_incoming": _switch_key("Require a valid client certificate"),
             "verify_outgoing": _switch_key("Use TLS for outgoing connections, and verify the peer"),
             "use_auto_cert": _ignored_key(NO_GRPC, SWITCH, False),
@@ -283,7 +281,7 @@ KEYS: dict[str, Key] = {
     "verify_server_hostname": _renamed_key("tls.internal_rpc.verify_server_hostname", SWITCH),
     "tls_prefer_server_cipher_suites": _ignored_key("TLS has its own order", SWITCH),
     "server_name": _ignored_key("a certificate is for server.DATACENTER.DOMAIN", TEXT),
-    "enable_agent_tls_for_checks": _ignored_key("checks show no certificate", SWITCH, False),
+    "enable_agent_tls_for_checks": _ignored_key("checks send no client certificate", SWITCH, False),
     "auto_encrypt.tls": _refused_key(OWN_CERTIFICATES, SWITCH, False),
     "auto_encrypt.allow_tls": _refused_key(OWN_CERTIFICATES, SWITCH, False),
     "auto_encrypt.dns_san": _ignored_key(FILES_ALONE, TEXTS),
@@ -355,8 +353,8 @@ KEYS: dict[str, Key] = {
     # Services and checks
     "services": Key(OBJECTS, "Services on this node"),
     "checks": Key(OBJECTS, "Checks of this node, or of services"),
-    "service": Key(OBJECTS, "One of them", now="services"),
-    "check": Key(OBJECTS, "One of them", now="checks"),
+    "service": Key(OBJECTS, "One service on this node", now="services"),
+    "check": Key(OBJECTS, "One check of this node or of a service", now="checks"),
     "enable_script_checks": _switch_key("Let checks run programs", "enable-script-checks"),
     "enable_local_script_checks": _switch_key(
         "Let the checks of configuration files run programs", "enable-local-script-checks"
@@ -364,7 +362,7 @@ KEYS: dict[str, Key] = {
     "check_output_max_size": _ignored_key(NOT_ADJUSTABLE, NUMBER, flag="check_output_max_size"),
     "check_update_interval": _ignored_key(NOT_ADJUSTABLE, DURATION, "5m"),
     "discard_check_output": _ignored_key("the output of checks is always kept", SWITCH, False),
-    "session_ttl_min": _duration_key("The least TTL of a session"),
+    "session_ttl_min": _duration_key("The minimum TTL of a session"),
     "watches": Key(OBJECTS, "Programs to run, or URLs to call, when something changes"),
     "discovery_max_stale": _ignored_key("each request selects its own consistency", DURATION),
     "enable_central_service_config": _ignored_key(NO_MESH, SWITCH),
@@ -378,20 +376,22 @@ KEYS: dict[str, Key] = {
     "xds": _ignored_key(NO_MESH, OBJECT),
     # Logging and miscellaneous
     "log_level": _text_key("trace, debug, info, warn or error", "log-level"),
-    "log_json": _switch_key("An object a line", "log-json"),
+    "log_json": _switch_key("Log one JSON object per line", "log-json"),
     "log_file": _text_key("A file for the log, besides standard error", "log-file"),
     "log_rotate_bytes": _number_key("Rotate the log file after this many bytes", "log-rotate-bytes"),
     "log_rotate_duration": _duration_key(
         "Rotate the log file after this time (default: 24h)", "log-rotate-duration"
     ),
-    "log_rotate_max_files": _number_key("How many old files stay; 0: all, -1: none", "log-rotate-max-files"),
+    "log_rotate_max_files": _number_key(
+        "How many rotated log files to keep; 0: all, -1: none", "log-rotate-max-files"
+    ),
     "enable_syslog": _switch_key("Log to syslog, too", "syslog"),
-    "syslog_facility": _text_key("As what: LOCAL0 if nothing is said"),
+    "syslog_facility": _text_key("The syslog facility (default: LOCAL0)"),
     "pid_file": _text_key("A file for the process id", "pid-file"),
     "auto_reload_config": _ignored_key("see `proconsul reload`", SWITCH, False, flag="auto-reload-config"),
     "disable_remote_exec": _ignored_key("remote execution is always disabled", SWITCH, True),
-    "disable_update_check": _ignored_key("nobody asks for updates", SWITCH, True),
-    "disable_anonymous_signature": _ignored_key("nobody asks for updates", SWITCH, True),
+    "disable_update_check": _ignored_key("agents never check for updates", SWITCH, True),
+    "disable_anonymous_signature": _ignored_key("agents never check for updates", SWITCH, True),
     "ui_config.enabled": _ignored_key(NO_WEB, SWITCH, False, flag="ui"),
     "ui_config.content_path": _ignored_key(NO_WEB, TEXT, flag="ui-content-path"),
     "ui_config.dir": _ignored_key(NO_WEB, TEXT, flag="ui-dir"),
@@ -432,7 +432,7 @@ KEYS: dict[str, Key] = {
     "snapshot_agent": _ignored_key(ENTERPRISE, OBJECT),
     "license_path": _ignored_key(ENTERPRISE, TEXT),
     "reporting": _ignored_key(ENTERPRISE, OBJECT),
-    "cloud": _ignored_key("there is no cloud behind it", OBJECT),
+    "cloud": _ignored_key("there is no cloud integration", OBJECT),
     "audit": _refused_key(ENTERPRISE, OBJECT, {"enabled": False}),
     "read_replica": _ignored_key(ENTERPRISE, SWITCH, False, flag="read-replica"),
     "non_voting_server": _renamed_key("read_replica", SWITCH),

@@ -134,7 +134,7 @@ class _SettingsReader:
             raise BrokenConfig(f"{key}: {error}") from None
         if found:
             return found
-        why = f"{text} is no address on this machine" if text.strip() else "it is empty"
+        why = f"{text} matches no address on this machine" if text.strip() else "it is empty"
         if key == "bind_addr":
             raise BrokenConfig(f"{key}: {why}")
         if key == "client_addr":
@@ -151,7 +151,7 @@ class _SettingsReader:
             for text in filter(None, self.get_texts(key)):
                 expanded = address_templates.expand(text)
                 if not expanded.strip():
-                    self.warnings.append(f"{key}: {text!r} is no address on this machine")
+                    self.warnings.append(f"{key}: {text!r} matches no address on this machine")
                 values += [text] if expanded == text else expanded.split()
             for text in values:
                 parse_address(text, default_port)
@@ -426,7 +426,7 @@ def _read_http(read: _SettingsReader, clients: tuple[str, ...]) -> HttpConfig:
         raise BrokenConfig(f"unix_sockets.mode: {modes!r} is not a mode like 0660")
     for name, value in (headers := read.get_mapping("http_config.response_headers")).items():
         if not re.fullmatch(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+", name) or not value.isprintable():
-            raise BrokenConfig(f"http_config.response_headers: {name!r} with {value!r} is no header")
+            raise BrokenConfig(f"http_config.response_headers: {name!r} with {value!r} is not a valid header")
     try:
         networks = read.get_texts("http_config.allow_write_http_from")
         writers = tuple(str(ipaddress.ip_network(network, strict=False)) for network in networks)
@@ -455,7 +455,7 @@ def _read_http(read: _SettingsReader, clients: tuple[str, ...]) -> HttpConfig:
 def _read_numeric_id(read: _SettingsReader, key: str) -> int:
     text = read.get_text(key)
     if not re.fullmatch(r"\d{0,10}", text):
-        raise BrokenConfig(f"{key}: {text!r} is not the number of one")
+        raise BrokenConfig(f"{key}: {text!r} is not a numeric id")
     return int(text) if text else -1
 
 
@@ -493,7 +493,7 @@ def _read_dns(read: _SettingsReader, clients: tuple[str, ...]) -> DnsConfig:
 def _read_domain(read: _SettingsReader, key: str, default: str) -> str:
     domain = read.get_text(key, default)
     if domain and not re.fullmatch(r"[A-Za-z0-9_-]{1,63}(\.[A-Za-z0-9_-]{1,63}){0,3}\.?", domain):
-        raise BrokenConfig(f"{key}: {domain!r} is not a name in DNS")
+        raise BrokenConfig(f"{key}: {domain!r} is not a valid DNS name")
     return domain or default
 
 

@@ -34,8 +34,8 @@ def test_a_template_without_a_result_is_reported() -> None:
     nothing = '{{ GetInterfaceIP "^none$" }}'
     config, warnings = load(["-dev", f"-advertise={nothing}", f"-client={nothing} 127.0.0.2"], {})
     assert config.http.addresses == ("127.0.0.2",)
-    assert warnings == [f"advertise_addr: {nothing} is no address on this machine: using 127.0.0.1"]
-    with pytest.raises(BrokenConfig, match=r"bind_addr: .* is no address on this machine"):
+    assert warnings == [f"advertise_addr: {nothing} matches no address on this machine: using 127.0.0.1"]
+    with pytest.raises(BrokenConfig, match=r"bind_addr: .* matches no address on this machine"):
         load(["-dev", f"-bind={nothing}"], {})
 
 

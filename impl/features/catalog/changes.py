@@ -33,7 +33,7 @@ from splitbrain.impl.features.catalog.rows import (
 from splitbrain.impl.records import CRITICAL, Check, Service
 from splitbrain.impl.state import Command, Store
 
-TOO_DEEP = f"there is something more than {DEPTH_MAX} deep in it"
+TOO_DEEP = f"a value is nested more than {DEPTH_MAX} levels deep"
 
 
 class InvalidChange(Exception):

@@ -177,7 +177,7 @@ async def fail_over(server: Standing, found: Found, asked: Asked, options: Optio
     failover, known = found.query.service.failover, server.datacenters()
     request = FindThere(found.query.service, asked.chance, asked.limit)
     for datacenter in set(failover.named) - {*known, found.datacenter}:
-        log.warning("%s: nobody knows a datacenter %s", found.query.name, datacenter)
+        log.warning("%s: unknown datacenter %s", found.query.name, datacenter)
     for datacenter in _failover_order(known, failover.nearest_n, failover.named):
         tried = found.failovers + 1
         found = msgspec.structs.replace(found, failovers=tried)

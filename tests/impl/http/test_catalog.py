@@ -232,7 +232,7 @@ def test_what_is_too_deep_to_be_passed_on_is_refused(api: Any) -> None:
 def test_a_filter_that_asks_a_number_what_it_contains_is_a_mistake(api: Any) -> None:
     register(api, Service=WEB)
     answer = api("GET", "/v1/catalog/service/web?filter=%228%22%20in%20ServicePort")
-    assert (answer.status, b"contains nothing" in answer.body) == (400, True)
+    assert (answer.status, b"is not a collection" in answer.body) == (400, True)
 
 
 def test_many_checks_of_a_node_with_many_services_are_no_work(api: Any) -> None:

@@ -182,8 +182,8 @@ async def test_two_clusters_that_meet_stay_two_and_say_so_once(
             await node.put("whose", node.name.encode())
         await one.agent.join([other.host])
         await eventually(lambda: len(asked) == 2 and min(asked.values()) > 3, "both leaders ask again")
-        assert caplog.text.count("not added: it is of another cluster") == 2
-        assert caplog.text.count("wants this server") == 2
+        assert caplog.text.count("not added: it belongs to another cluster") == 2
+        assert caplog.text.count("tried to add this server") == 2
         assert [await node.get("whose") for node in (one, other)] == [b"s1", b"s2"]
         assert all(len(node.voters) == 1 for node in (one, other))
 

@@ -127,7 +127,7 @@ async def test_nobody_waits_for_a_leader_that_is_cut_off(cluster: Any) -> None:
             for min_index in (0, index)
         ]
         async with asyncio.timeout(10):
-            with pytest.raises(RequestFailed, match=rf"{old.host}:8300 leads no more and has not") as told:
+            with pytest.raises(RequestFailed, match=rf"{old.host}:8300 lost leadership and has not") as told:
                 await write
             with pytest.raises(Indeterminate):
                 checked(Answer(500, {}, str(told.value).encode()))

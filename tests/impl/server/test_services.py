@@ -341,7 +341,7 @@ async def test_one_service_that_cannot_be_registered_keeps_no_other_out(
         agent.local.services["odd"] = Service("c1", "odd", "o\0dd")
         await put(agent, "service/register", {"Name": "web"})
         await eventually(lambda: found(c["s1"].agent, ["c1"]), "the other one is there")
-        assert "the catalog does not take" in caplog.text
+        assert "the catalog rejected" in caplog.text
         assert (await refused(agent, "service/register", {"Name": "o\0dd"}))[0] == 400
 
 

@@ -285,7 +285,7 @@ async def test_another_cluster_that_is_called_the_same_is_refused(datacenters: A
     async with datacenters((1, 0), (1, 0), datacenter="dc1") as (one, other):
         pools = [cluster["s1"].agent.wan.pool for cluster in (one, other)]
         await eventually(lambda: all(pool.tags["cluster"] for pool in pools), "both have an id")
-        with pytest.raises(RequestFailed, match=r"is of another cluster .* that is called dc1, too"):
+        with pytest.raises(RequestFailed, match=r"belongs to another cluster .* that is also called dc1"):
             await other["s1"].agent.join([one["s1"].host], wan=True)
         assert len(seen(one["s1"])) == len(seen(other["s1"])) == 1
 

@@ -144,6 +144,6 @@ def test_what_only_reads_can_be_asked_of_a_state_without_an_index(state: StateMa
     before = state.digest()
     _, outcome = Read((Operation("get", "a"), Operation("check-index", "b/1", index=2))).answer(state.store)
     assert keys(outcome.pairs) == ["a", "b/1"]
-    with pytest.raises(ValueError, match="needs a place in the log"):
+    with pytest.raises(ValueError, match="cannot contain a write"):
         Read((Operation("get", "a"), Operation("delete", "a")))
     assert state.digest() == before
