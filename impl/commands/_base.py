@@ -78,7 +78,7 @@ class Arguments:
     def __getitem__(self, flag: str) -> Any:
         return self.flags[flag]
 
-    def seconds(self, flag: str) -> float:
+    def get_seconds(self, flag: str) -> float:
         """Return the value of a duration flag in seconds. Raises InvalidUsage if it is invalid."""
         try:
             return parse_duration(self.flags[flag]) / 1e9

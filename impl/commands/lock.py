@@ -98,7 +98,7 @@ def _run_lock(given: Arguments) -> int:
         raise InvalidUsage("Key prefix and child command must be specified")
     if given["n"] < 1:
         raise InvalidUsage("-n: Lock holder limit must be positive")
-    timeout = given.seconds("timeout") or given.seconds("try")
+    timeout = given.get_seconds("timeout") or given.get_seconds("try")
     if timeout < 0:
         raise InvalidUsage("-timeout: Timeout must be positive")
     prefix, *command = given.words

@@ -29,47 +29,47 @@ MORE_INDEXES: list[Callable[[RowsOf], ExpectedIndexes]] = []
 def find_inconsistency(rows: Rows) -> str:
     """Return a description of the first inconsistency among `rows`, or "" if there is none."""
 
-    def all_of(schema: Schema[Any]) -> Mapping[str, Any]:
+    def rows_of(schema: Schema[Any]) -> Mapping[str, Any]:
         return rows.get(schema.name, {})
 
-    nodes, services, checks = all_of(catalog.NODES), all_of(catalog.SERVICES), all_of(catalog.CHECKS)
+    nodes, services, checks = rows_of(catalog.NODES), rows_of(catalog.SERVICES), rows_of(catalog.CHECKS)
     ids = {join_key(one.node.lower(), one.id.lower()) for one in services.values()}
     of_services = [one for one in checks.values() if one.service_id]
     if any(one.node.lower() not in nodes for one in (*services.values(), *checks.values())):
         return "a service or check refers to a missing node"
     if not ids.issuperset(join_key(one.node.lower(), one.service_id.lower()) for one in of_services):
         return "a check refers to a missing service"
-    for schema, expected in _expected_indexes(all_of):
-        if not set(all_of(schema).values()).issuperset(expected):
+    for schema, expected in _expected_indexes(rows_of):
+        if not set(rows_of(schema).values()).issuperset(expected):
             return f"the index {schema.name} lacks an entry"
     return ""
 
 
-def _expected_indexes(all_of: RowsOf) -> ExpectedIndexes:
+def _expected_indexes(rows_of: RowsOf) -> ExpectedIndexes:
     """Yield each index table with the rows that it must contain."""
-    nodes = all_of(catalog.NODES).values()
+    nodes = rows_of(catalog.NODES).values()
     yield catalog.NODE_IDS, [Named(one.id, one.name.lower()) for one in nodes if one.id]
     yield (
         SERVICE_IDS,
         [
             Named(join_key(one.node.lower(), one.id.lower()), one.name.lower())
-            for one in all_of(catalog.SERVICES).values()
+            for one in rows_of(catalog.SERVICES).values()
         ],
     )
     yield (
         CHECK_IDS,
         [
             Named(join_key(one.node.lower(), one.id.lower()), one.service_id.lower())
-            for one in all_of(catalog.CHECKS).values()
+            for one in rows_of(catalog.CHECKS).values()
         ],
     )
     yield (
         sessions.OF_NODES,
-        [Named(f"{one.node.lower()}\0{one.id}", one.id) for one in all_of(sessions.SESSIONS).values()],
+        [Named(f"{one.node.lower()}\0{one.id}", one.id) for one in rows_of(sessions.SESSIONS).values()],
     )
-    pairs = all_of(kv.PAIRS).values()
+    pairs = rows_of(kv.PAIRS).values()
     yield kv.LOCKS, [kv.Lock(one.session, one.key) for one in pairs if one.session is not None]
     for indexes in MORE_INDEXES:
-        yield from indexes(all_of)
-    queries = all_of(query.QUERIES).values()
+        yield from indexes(rows_of)
+    queries = rows_of(query.QUERIES).values()
     yield query.KEYS, [Named(key, one.id) for one in queries for key in query.index_keys(one)]

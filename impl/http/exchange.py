@@ -1,8 +1,8 @@
 """`Exchange`, the handlers' view of one HTTP request. It deals with the common parameters and headers.
 
 async def get(exchange: Exchange) -> Response:
-    reply = await exchange.ask(Get(parse_key(exchange.path)))
-    return exchange.json(reply.result, *worth(reply))
+    reply = await exchange.request(Get(parse_key(exchange.path)))
+    return exchange.json(reply.result, *query_headers(reply))
 """
 
 from __future__ import annotations

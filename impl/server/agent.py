@@ -458,7 +458,7 @@ class Agent:
         alive = {server.address for server in servers}
         if self.wan is not None:
             self.wan.request_flood_join()
-            alive, failed = alive | self.wan.alive, failed | self.wan.failed
+            alive, failed = alive | self.wan.alive_addresses, failed | self.wan.failed_addresses
         self._router.on_members_changed(alive, failed)
         if self._membership is not None:
             self._membership.on_members_changed()

@@ -90,7 +90,7 @@ class AgentTokens:
         return self._get("agent_recovery")
 
     @property
-    def registration(self) -> str:
+    def registration_token(self) -> str:
         """The token for registering the services and checks of the configuration files."""
         return self._get("config_file_service_registration") or self.default
 

@@ -124,7 +124,7 @@ class Local:
                 self._uninstall_check(id_)
             for probe in wanted.values():
                 self._install_check(probe)
-            self._label_checks(service)
+            self._copy_service_into_checks(service)
         self._mark_changed()
 
     async def deregister(self, id_: str) -> bool:
@@ -183,13 +183,13 @@ class Local:
                 if self._probes.get(probe.id) != probe:
                     self._install_check(probe)
             for service in wanted.values():
-                self._label_checks(service)
+                self._copy_service_into_checks(service)
         self._mark_changed()
 
     def _checks_of(self, service: str) -> set[str]:
         return {id_ for id_, probe in self._probes.items() if probe.service_id == service}
 
-    def _label_checks(self, service: Service) -> None:
+    def _copy_service_into_checks(self, service: Service) -> None:
         """Copy a service's name and tags into its checks."""
         for id_ in self._checks_of(service.id):
             self.checks[id_] = msgspec.structs.replace(
@@ -408,7 +408,7 @@ class Local:
     def _token_of(self, row: Service | Check) -> str:
         defined = {*map(definition_key, self._config.services), *map(definition_key, self._config.checks)}
         if definition_key(row) in defined:
-            return self._config.definition_tokens.get(definition_key(row)) or self._tokens.registration
+            return self._config.definition_tokens.get(definition_key(row)) or self._tokens.registration_token
         return self._registration_tokens.get(definition_key(row), "") or self._tokens.default
 
     async def _sync(self) -> bool:
@@ -487,7 +487,7 @@ class Local:
         for id_, one in self.services.items():
             if one.enable_tag_override and id_ in services and one.tags != services[id_].tags:
                 self.services[id_] = msgspec.structs.replace(one, tags=services[id_].tags)
-                self._label_checks(self.services[id_])
+                self._copy_service_into_checks(self.services[id_])
 
     def close(self) -> None:
         for task in self._tasks.values():

@@ -58,7 +58,7 @@ class WanPool:
         self._flood_requested = asyncio.Event()
         self._servers: dict[str, ServerList] = {}
         """The live servers of each remote datacenter. The list is empty if none is alive."""
-        self.failed: set[Address] = set()
+        self.failed_addresses: set[Address] = set()
         """The RPC addresses of the remote servers that gossip reports failed."""
         self.pool = Pool(
             gossip(
@@ -103,13 +103,13 @@ class WanPool:
             servers.shuffle()
 
     @property
-    def alive(self) -> set[Address]:
+    def alive_addresses(self) -> set[Address]:
         """The RPC addresses of all live remote servers."""
         return {server.address for servers in self._servers.values() for server in servers}
 
     def _on_members_changed(self) -> None:
         alive: dict[str, list[ServerInfo]] = {}
-        self.failed = set()
+        self.failed_addresses = set()
         for member in self.members():
             datacenter = member.tags.get("dc", "")
             server = server_info(member, datacenter)
@@ -119,7 +119,7 @@ class WanPool:
             if member.status == "alive":
                 there.append(server)
             elif member.status == "failed":  # a leaving server still responds
-                self.failed.add(server.address)
+                self.failed_addresses.add(server.address)
         for datacenter in self._servers.keys() - alive.keys():
             del self._servers[datacenter]
         for datacenter, servers in alive.items():

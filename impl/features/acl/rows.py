@@ -194,10 +194,10 @@ def view_role(store: Store, role: Role) -> RoleView:
     return RoleView(role, {policy.id: policy.name for policy in policies_by_ids(store, role.policies)})
 
 
-def _expected_indexes(all_of: integrity.RowsOf) -> integrity.ExpectedIndexes:
-    yield SECRETS, [Named(one.secret, one.accessor) for one in all_of(TOKENS).values()]
-    policies = [Named(name_key("policy", one.name), one.id) for one in all_of(POLICIES).values()]
-    yield NAMES, policies + [Named(name_key("role", one.name), one.id) for one in all_of(ROLES).values()]
+def _expected_indexes(rows_of: integrity.RowsOf) -> integrity.ExpectedIndexes:
+    yield SECRETS, [Named(one.secret, one.accessor) for one in rows_of(TOKENS).values()]
+    policies = [Named(name_key("policy", one.name), one.id) for one in rows_of(POLICIES).values()]
+    yield NAMES, policies + [Named(name_key("role", one.name), one.id) for one in rows_of(ROLES).values()]
 
 
 integrity.MORE_INDEXES.append(_expected_indexes)

@@ -33,7 +33,7 @@ class Instance(msgspec.Struct, frozen=True, dict=True):
     checks: tuple[Check, ...]
 
     @cached_property
-    def texts(self) -> dict[Any, msgspec.Raw]:
+    def json_cache(self) -> dict[Any, msgspec.Raw]:
         """The cache of this instance's JSON encodings (see `catalog.cached_encoder`)."""
         return {}
 

@@ -92,9 +92,9 @@ def cached_encoder(
     about = show, exchange.datacenter  # another datacenter may return the same cached instances
 
     def encode(instance: Instance) -> msgspec.Raw:
-        known = instance.texts.get(about)
+        known = instance.json_cache.get(about)
         if known is None:
-            known = instance.texts[about] = msgspec.Raw(msgspec.json.encode(show(exchange, instance)))
+            known = instance.json_cache[about] = msgspec.Raw(msgspec.json.encode(show(exchange, instance)))
         return known
 
     return encode

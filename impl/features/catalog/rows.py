@@ -42,8 +42,8 @@ value could be stored, but would fail to decode and close the reader's connectio
 
 
 def is_too_deep(row: Service | Check) -> bool:
-    said = (row.proxy, row.connect) if isinstance(row, Service) else (row.definition,)
-    return any(_is_deeper(one, DEPTH_MAX) for one in said if one)
+    free_form = (row.proxy, row.connect) if isinstance(row, Service) else (row.definition,)
+    return any(_is_deeper(one, DEPTH_MAX) for one in free_form if one)
 
 
 def _is_deeper(value: Any, than: int) -> bool:

@@ -85,8 +85,8 @@ class FindHere(Query[Found | None], frozen=True, tag="PreparedQuery.ExecuteHere"
         instances = find_instances(store, query.service, asked.chance)
         near = _resolve_near(store, asked, query)
         instances = _sort_by_distance(store, near, instances) if near else instances
-        told = msgspec.structs.replace(query, token="")  # any peer on the server port may send this query
-        return 0, Found(told, tuple(instances[: asked.limit] if asked.limit > 0 else instances))
+        redacted = msgspec.structs.replace(query, token="")  # any peer on the server port may send this query
+        return 0, Found(redacted, tuple(instances[: asked.limit] if asked.limit > 0 else instances))
 
 
 class FindThere(Query[tuple[Instance, ...]], frozen=True, tag="PreparedQuery.ExecuteRemote"):
@@ -176,9 +176,9 @@ async def fail_over(server: Standing, found: Found, asked: Asked, options: Optio
     any."""
     failover, known = found.query.service.failover, server.datacenters()
     request = FindThere(found.query.service, asked.chance, asked.limit)
-    for datacenter in set(failover.named) - {*known, found.datacenter}:
+    for datacenter in set(failover.listed_datacenters) - {*known, found.datacenter}:
         log.warning("%s: unknown datacenter %s", found.query.name, datacenter)
-    for datacenter in _failover_order(known, failover.nearest_n, failover.named):
+    for datacenter in _failover_order(known, failover.nearest_n, failover.listed_datacenters):
         tried = found.failovers + 1
         found = msgspec.structs.replace(found, failovers=tried)
         try:

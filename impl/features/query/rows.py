@@ -42,7 +42,7 @@ class Failover(msgspec.Struct, frozen=True, rename="pascal"):
     targets: tuple[Target, ...] | None = None
 
     @property
-    def named(self) -> tuple[str, ...]:
+    def listed_datacenters(self) -> tuple[str, ...]:
         return self.datacenters or tuple(target.datacenter for target in self.targets or ())
 
 

@@ -210,7 +210,7 @@ async def test_one_server_is_not_counted_as_two() -> None:
     servers = {name: Server(name) for name in ("s1", "s2", "s3")}
 
     class Asking:
-        founder = servers["s1"].bootstrapper
+        bootstrapper = servers["s1"].bootstrapper
 
         async def call_server(self, address: Any, inquiry: Any) -> Any:
             return await inquiry.answer(servers["s3"])

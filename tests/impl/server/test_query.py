@@ -25,7 +25,7 @@ async def test_whichever_agent_is_asked_the_leader_knows_the_query(cluster: Any,
         wanted = {"Service": "consul", "Near": "_agent", "Tags": ["!${match(1)}"]}
         template = {"Type": "name_prefix_match", "Regexp": "all-(.*)"}
         query = {"Name": "all", "Template": template, "Service": wanted}
-        defined = await client.request_json("POST", "/v1/query", json.dumps(query).encode())
+        defined = await client.ask("POST", "/v1/query", json.dumps(query).encode())
         assert defined.status == 200, defined.body
         for api in (client, follower, Api(leader.agent)):
             found = json.loads((await api.ask("GET", "/v1/query/all-others/execute")).body)
@@ -35,5 +35,5 @@ async def test_whichever_agent_is_asked_the_leader_knows_the_query(cluster: Any,
             assert api is client or names[0] == api.agent.config.node_name, "it is the nearest to itself"
             assert (await api.ask("GET", "/v1/query/other/execute")).status == 404
         id_ = json.loads(defined.body)["ID"]
-        refused = await client.request_json("GET", f"/v1/query/{id_}/execute")
+        refused = await client.ask("GET", f"/v1/query/{id_}/execute")
         assert refused.status == 500 and b"can only be resolved up by name" in refused.body
