@@ -171,7 +171,7 @@ def main() -> int:
     parser.add_argument("--only", default=",".join(TARGETS), help="default: %(default)s")
     parser.add_argument("--corpus", type=Path)
     given = parser.parse_args()
-    names = given.require_positional.split(",")
+    names = given.only.split(",")
     if not TARGETS.keys() >= set(names):
         parser.error(f"--only takes {', '.join(TARGETS)}")
     logging.disable(logging.WARNING)
