@@ -53,8 +53,9 @@ class Gateway:
     async def call_raw(self, method: str, request: Any, user: str = ROOT) -> bytes:
         """Send a request, and return the body of the response. Raises Refused or Indeterminate."""
         for _ in range(_LOGINS_MAX):
-            response = await self._post(method, request, (self._tokens or {}).get(user))
-            if response.status == 200 or not any(error in response.text() for error in _NEEDS_LOGIN):
+            token = (self._tokens or {}).get(user)
+            response = await self._post(method, request, token)
+            if not _needs_login(response, token):
                 return _get_body(response)
             if self._tokens is None:
                 break
@@ -74,6 +75,14 @@ class Gateway:
     async def _post(self, method: str, request: Any, token: str | None = None) -> Answer:
         headers = {"Authorization": token} if token else None
         return await self._client.request("POST", f"/v3/{method}", msgspec.json.encode(request), headers)
+
+
+def _needs_login(response: Answer, token: str | None) -> bool:
+    if response.status == 200:
+        return False
+    # Some versions look up the empty user name of a request that has no token.
+    errors = _NEEDS_LOGIN if token else (*_NEEDS_LOGIN, "user name not found")
+    return any(error in response.text() for error in errors)
 
 
 def _get_body(response: Answer) -> bytes:

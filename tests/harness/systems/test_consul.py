@@ -74,6 +74,13 @@ def test_a_refused_leave_is_not_taken_for_done_by_the_next():
     ] * 2
 
 
+def test_a_revocation_counts_only_once_a_consistent_read_confirms_it():
+    asyncio.run(client(Consul(), ok(b"true"), ok(b"[]")).revoke_lease("s"))
+    for confirmation in (ok(b'[{"ID":"s"}]'), NO_SERVERS):
+        with pytest.raises(Indeterminate):
+            asyncio.run(client(Consul(), ok(b"true"), confirmation).revoke_lease("s"))
+
+
 def test_a_leader_of_consul_relies_on_the_ttl_alone():
     kv = client(Consul(), ok(b"true"), ok(b'{"ID":"s"}'), ok(b"true"), ok(b'[{"Session":"s","LockIndex":4}]'))
     assert asyncio.run(kv.lead("office", 2.0)) == 4

@@ -15,6 +15,7 @@ from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Refused
 from splitbrain.harness.systems.etcd import Etcd, EtcdKV
 from splitbrain.harness.systems.etcd_watch import WatchStream
+from splitbrain.harness.systems.http import Answer
 from splitbrain.harness.test import Environment
 from splitbrain.harness.worlds import Cluster
 from splitbrain.harness.worlds.netns.cluster import Netns
@@ -56,6 +57,22 @@ def test_the_gateway_omits_an_empty_value() -> None:
     kv = EtcdKV(SimpleNamespace(request=AsyncMock(return_value=response)), serializable=False)
     assert asyncio.run(kv.read("x")) == ""
     assert asyncio.run(kv.everything()) == {"x": ("", 7)}
+
+
+@pytest.mark.parametrize("error", [b"user name is empty", b"user name not found"])
+def test_a_request_that_was_rejected_for_lack_of_a_token_is_repeated_after_a_login(error):
+    responses = [Answer(400, {}, error), Answer(200, {}, b'{"token": "t"}'), Answer(200, {}, b"{}")]
+    client = SimpleNamespace(request=AsyncMock(side_effect=responses))
+    asyncio.run(EtcdKV(client, serializable=False, tokens={}).remove_user("u"))
+    _, path, _, headers = client.request.await_args.args
+    assert (path, headers) == ("/v3/auth/user/delete", {"Authorization": "t"})
+
+
+def test_a_client_of_an_adopted_store_does_not_log_in():
+    client = SimpleNamespace(request=AsyncMock(return_value=Answer(400, {}, b"user name is empty")))
+    with pytest.raises(Refused, match="user name is empty"):
+        asyncio.run(EtcdKV(client, serializable=False).write("k", 1))
+    assert client.request.await_count == 1
 
 
 @pytest.mark.parametrize(("reads", "model"), [("consistent", "linearizable"), ("stale", "consistent-prefix")])
