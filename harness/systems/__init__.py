@@ -31,7 +31,7 @@ Reads = Literal["consistent", "default", "stale"]
 ABILITIES: Mapping[str, str] = {
     "membership": "replace its servers while it runs (splitbrain.Reconfigurable)",
     "identity": "rename and move its servers (splitbrain.Renamable)",
-    "operations": "perform maintenance operations (splitbrain.Operated)",
+    "operations": "perform maintenance operations (splitbrain.Maintainable)",
 }
 """The optional abilities of an adapter that a nemesis can require, each with a description for error
 messages."""
@@ -178,7 +178,9 @@ class Exemption:
 class Promise:
     """The guarantee that a system gives for one workload. It selects the checks, and the report quotes it.
 
-    Promise("Single keys are linearizable", source="Manual: Consistency", model="linearizable")
+    For example:
+
+        Promise("Single keys are linearizable", source="Manual: Consistency", model="linearizable")
     """
 
     sentence: str

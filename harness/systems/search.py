@@ -14,7 +14,9 @@ from dataclasses import dataclass, field
 class Setting:
     """One setting of the system, with the values that a hunt tries besides the default.
 
-    Setting("snapshot-count", ["5", "50"])
+    For example:
+
+        Setting("snapshot-count", ["5", "50"])
     """
 
     name: str
@@ -31,7 +33,9 @@ class Setting:
 class SearchSpace:
     """The choices that a hunt may vary in one system. An adapter declares it as its attribute `search_space`.
 
-    search_space = SearchSpace(settings=[Setting("snapshot-count", ["5", "50"])], nodes=[1, 3, 5])
+    For example:
+
+        search_space = SearchSpace(settings=[Setting("snapshot-count", ["5", "50"])], nodes=[1, 3, 5])
     """
 
     settings: Sequence[Setting] = ()
