@@ -20,7 +20,7 @@ from splitbrain.harness import registry
 from splitbrain.harness.systems import Options
 from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
-from splitbrain.harness.worlds.real.disk_faults import DISKS
+from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES
 
 NODES = ("n1", "n2", "n3")
 SYSTEMS = ("etcd", "proconsul")
@@ -54,7 +54,7 @@ print(json.dumps({
 
 async def open_cluster(directory: str, disks: bool) -> NetnsCluster:
     world = Netns()
-    world.needed = DISKS if disks else frozenset()
+    world.needed = DISK_CAPABILITIES if disks else frozenset()
     return await world.open(NODES, Path(directory))
 
 

@@ -22,11 +22,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar, cast, runtime_checkable
 
 from splitbrain.harness.errors import ClientError as ClientError
-from splitbrain.harness.worlds.resources import PLENTY as PLENTY
-from splitbrain.harness.worlds.resources import Scarcity as Scarcity
+from splitbrain.harness.worlds.resources import NO_LIMITS as NO_LIMITS
+from splitbrain.harness.worlds.resources import ResourceLimits as ResourceLimits
 from splitbrain.harness.worlds.shapes import ORDINARY as ORDINARY
 from splitbrain.harness.worlds.shapes import Shape as Shape
-from splitbrain.harness.worlds.skew import RIGHT as RIGHT
+from splitbrain.harness.worlds.skew import NO_SKEW as NO_SKEW
 from splitbrain.harness.worlds.skew import Skew as Skew
 
 if TYPE_CHECKING:
@@ -107,8 +107,8 @@ class Completed:
         """Return self if the command succeeded. Otherwise raise SetupError with its exit status and
         output."""
         if self.returncode:
-            said = (self.stderr or self.stdout).decode(errors="replace").strip()
-            raise SetupError(f"exit status {self.returncode}: {said}")
+            output = (self.stderr or self.stdout).decode(errors="replace").strip()
+            raise SetupError(f"exit status {self.returncode}: {output}")
         return self
 
 
@@ -285,13 +285,13 @@ class Cluster(Protocol):
         """
         ...
 
-    async def starve(self, node: str, scarcity: Scarcity) -> None:
-        """Apply resource limits to the processes that are running on the node. `PLENTY` removes the
+    async def starve(self, node: str, scarcity: ResourceLimits) -> None:
+        """Apply resource limits to the processes that are running on the node. `NO_LIMITS` removes the
         limits."""
         ...
 
     async def set_clock(self, node: str, skew: Skew) -> None:
-        """Skew the clocks of all processes on the node, including future ones. `RIGHT` removes the skew."""
+        """Skew the clocks of all processes on the node, including future ones. `NO_SKEW` removes the skew."""
         ...
 
     async def read_clock(self, node: str) -> float | None:
@@ -419,7 +419,7 @@ class Adopted(Protocol):
         ...
 
 
-class Limited:
+class BaseCluster:
     """A base class for clusters that support only some capabilities.
 
     Each optional fault method raises InjectionError until a subclass overrides it. `wipe` and `exchange` are
@@ -455,45 +455,45 @@ class Limited:
         """Ignore the callback: this world does not check invariants."""
 
     async def power_off(self, node: str) -> None:
-        raise cannot(self, "power")
+        raise unsupported_error(self, "power")
 
     async def set_trap(
         self, node: str, step: CrashStep, record: str, sprung: Callable[[], None] | None = None
     ) -> None:
-        raise cannot(self, "flush trap" if record == "any" else "crash point")
+        raise unsupported_error(self, "flush trap" if record == "any" else "crash point")
 
     async def clear_traps(self, node: str) -> None:
         """Do nothing: this world has no crash points."""
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
-        raise cannot(self, "loss", "duplication", "delay")
+        raise unsupported_error(self, "loss", "duplication", "delay")
 
     async def reset(self, links: Iterable[Link]) -> int:
-        raise cannot(self, "resets")
+        raise unsupported_error(self, "resets")
 
-    async def starve(self, node: str, scarcity: Scarcity) -> None:
-        raise cannot(self, "little processor", "little memory", "few descriptors")
+    async def starve(self, node: str, scarcity: ResourceLimits) -> None:
+        raise unsupported_error(self, "little processor", "little memory", "few descriptors")
 
     async def set_clock(self, node: str, skew: Skew) -> None:
-        raise cannot(self, "clock offset", "clock rate")
+        raise unsupported_error(self, "clock offset", "clock rate")
 
     async def read_clock(self, node: str) -> float | None:
-        raise cannot(self, "clock reading")
+        raise unsupported_error(self, "clock reading")
 
     async def set_disk(self, node: str, condition: DiskCondition) -> None:
-        raise cannot(self, "slow disk", "full disk", "failing disk", "read-only disk")
+        raise unsupported_error(self, "slow disk", "full disk", "failing disk", "read-only disk")
 
     async def has_written(self, node: str) -> bool:
         return True
 
     async def rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
-        raise cannot(self, "rotten disk")
+        raise unsupported_error(self, "rotten disk")
 
     async def misdirect(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
-        raise cannot(self, "misdirected disk")
+        raise unsupported_error(self, "misdirected disk")
 
 
-def cannot(cluster: object, *capabilities: str) -> InjectionError:
+def unsupported_error(cluster: object, *capabilities: str) -> InjectionError:
     """Return the error that a cluster raises when it lacks the given capabilities."""
     return InjectionError(
         f"{type(cluster).__name__} cannot {', '.join(CAPABILITIES[one] for one in capabilities)}"
@@ -530,7 +530,7 @@ class Configurable(Protocol):
 
 
 @runtime_checkable
-class Varied(Protocol):
+class HostDependent(Protocol):
     """A world whose capabilities depend on the hosts or containers that it is given."""
 
     def besides(self) -> frozenset[str]:
@@ -557,7 +557,7 @@ class OnDemand(Protocol):
 
 
 @runtime_checkable
-class Delivering(Protocol):
+class PackageInstaller(Protocol):
     """A world whose nodes have their own file system, so that Python packages must be sent to them."""
 
     packages: tuple[str, ...]
@@ -613,3 +613,13 @@ class World(Protocol):
         if it makes any.
         """
         ...
+
+
+# The names of earlier releases.
+Limited = BaseCluster
+Varied = HostDependent
+Delivering = PackageInstaller
+Scarcity = ResourceLimits
+PLENTY = NO_LIMITS
+RIGHT = NO_SKEW
+cannot = unsupported_error

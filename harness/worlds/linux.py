@@ -101,6 +101,6 @@ def continue_without_parent() -> None:
     prctl(_PR_SET_PDEATHSIG, int(signal.SIGCONT))
 
 
-def wake_in_time() -> None:
+def minimize_timer_slack() -> None:
     """Reduce the calling thread's timer slack to 1 ns. By default, timers may fire 50 us late."""
     prctl(_PR_SET_TIMERSLACK, 1)

@@ -12,7 +12,7 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
-from splitbrain.harness.worlds import Cluster, Completed, Exit, InjectionError, Limited, Link, SetupError
+from splitbrain.harness.worlds import BaseCluster, Cluster, Completed, Exit, InjectionError, Link, SetupError
 
 _Result = TypeVar("_Result")
 
@@ -38,7 +38,7 @@ class Memory:
         return MemoryCluster(nodes, directory)
 
 
-class MemoryCluster(Limited):
+class MemoryCluster(BaseCluster):
     """A `Cluster` of in-memory nodes. `run`, `connect` and `client` need real nodes and raise SetupError."""
 
     def __init__(self, nodes: tuple[str, ...], directory: Path) -> None:
@@ -78,7 +78,7 @@ class MemoryCluster(Limited):
 
     def crash(self, node: str, status: str) -> None:
         """End the node's process with an unexpected exit."""
-        self._end(node, status, expected=False)
+        self._record_exit(node, status, expected=False)
 
     # --- Cluster ---------------------------------------------------------------------------------------
 
@@ -112,23 +112,23 @@ class MemoryCluster(Limited):
         with log.open("a") as file:
             file.write(f"started: {' '.join(argv)}\n")
         self._running.add(node)
-        self._change()
+        self._notify_change()
 
     async def stop(self, node: str, timeout: float = 10.0) -> None:
-        self._end(node, "exit status 0", expected=True)
+        self._record_exit(node, "exit status 0", expected=True)
 
     async def kill(self, node: str) -> None:
-        self._end(node, "killed by SIGKILL", expected=True)
+        self._record_exit(node, "killed by SIGKILL", expected=True)
 
     async def pause(self, node: str) -> None:
-        self._require(node)
+        self._require_running(node)
         self._paused.add(node)
-        self._change()
+        self._notify_change()
 
     async def resume(self, node: str) -> None:
-        self._require(node)
+        self._require_running(node)
         self._paused.discard(node)
-        self._change()
+        self._notify_change()
 
     def running(self, node: str) -> bool:
         return node in self._running
@@ -140,7 +140,7 @@ class MemoryCluster(Limited):
 
     async def cut(self, links: Iterable[Link]) -> None:
         self._cut = frozenset(links)
-        self._change()
+        self._notify_change()
 
     async def connect(
         self, factory: Callable[[], asyncio.Protocol], node: str, port: int
@@ -152,13 +152,13 @@ class MemoryCluster(Limited):
 
     async def close(self) -> None:
         for node in sorted(self._running):
-            self._end(node, "killed by SIGKILL", expected=True)
+            self._record_exit(node, "killed by SIGKILL", expected=True)
 
-    def _require(self, node: str) -> None:
+    def _require_running(self, node: str) -> None:
         if node not in self._running:
             raise InjectionError(f"{node} is not running")
 
-    def _end(self, node: str, status: str, *, expected: bool) -> None:
+    def _record_exit(self, node: str, status: str, *, expected: bool) -> None:
         if node in self._running:
             self._running.discard(node)
             self._paused.discard(node)
@@ -166,9 +166,9 @@ class MemoryCluster(Limited):
             self.exits.append(record)
             for callback in self._subscribers:
                 callback(record)
-            self._change()
+            self._notify_change()
 
-    def _change(self) -> None:
+    def _notify_change(self) -> None:
         self._in_majority.clear()
         self.changed.set()
         self.changed = asyncio.Event()

@@ -17,7 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-SCARCITY = frozenset({"little processor", "little memory", "few descriptors"})
+RESOURCE_CAPABILITIES = frozenset({"little processor", "little memory", "few descriptors"})
 """The resource-limit capabilities, which every world with a node init has."""
 
 _PERIOD_SECONDS = 0.1
@@ -26,7 +26,7 @@ _INIT = 1
 
 
 @dataclass(frozen=True, slots=True)
-class Scarcity:
+class ResourceLimits:
     """Resource limits for the processes of a node. Raises ValueError for a value that is out of range."""
 
     processor: float = 1.0
@@ -50,12 +50,12 @@ class Scarcity:
         return frozenset(name for name, wanted in zip(names, asked, strict=True) if wanted)
 
 
-PLENTY = Scarcity()
+NO_LIMITS = ResourceLimits()
 """No resource limits."""
 
 
-class Shortage:
-    """The enforcer of a `Scarcity` on all processes in the init's pid namespace."""
+class ResourceLimiter:
+    """The enforcer of a `ResourceLimits` on all processes in the init's pid namespace."""
 
     def __init__(self, signal_all: Callable[[signal.Signals], None]) -> None:
         self._signal_all = signal_all
@@ -63,14 +63,14 @@ class Shortage:
         self._stopped = False
         """Whether CPU throttling, as opposed to a pause fault, has stopped the processes."""
         self._due = 0.0
-        self._usual: dict[tuple[int, int], tuple[int, int]] = {}
+        self._original: dict[tuple[int, int], tuple[int, int]] = {}
         """The original soft and hard limits, by pid and resource."""
-        self._given: set[tuple[int, int]] = set()
+        self._imposed: set[tuple[int, int]] = set()
         """The (resource, soft limit) pairs that were imposed on any process."""
         self.paused = False
         """Whether a pause fault has stopped the processes. Throttling is suspended meanwhile."""
 
-    def set(self, scarcity: Scarcity) -> None:
+    def set(self, scarcity: ResourceLimits) -> None:
         """Replace the current limits with `scarcity`. Raises OSError."""
         import resource  # few nodes need it
 
@@ -78,28 +78,30 @@ class Shortage:
         if self._stopped and not self.paused:
             self._signal_all(signal.SIGCONT)
         self._stopped, self._due = False, time.monotonic()
-        self._give_back()
-        for process in _processes():
+        self._restore_limits()
+        for process in _list_processes():
             with suppress(ProcessLookupError, FileNotFoundError):
                 if scarcity.descriptors is not None:
                     opened = set(map(int, os.listdir(f"/proc/{process}/fd")))
                     free = (number for number in itertools.count() if number not in opened)
-                    most = next(itertools.islice(free, scarcity.descriptors, None))
-                    self._limit(process, resource.RLIMIT_NOFILE, most)
+                    maximum = next(itertools.islice(free, scarcity.descriptors, None))
+                    self._impose_limit(process, resource.RLIMIT_NOFILE, maximum)
                 if scarcity.memory_mb is not None:
-                    allocated = _told(process, "VmData") * 1024
-                    self._limit(process, resource.RLIMIT_DATA, allocated + int(scarcity.memory_mb * 2**20))
+                    allocated = _read_status_field(process, "VmData") * 1024
+                    self._impose_limit(
+                        process, resource.RLIMIT_DATA, allocated + int(scarcity.memory_mb * 2**20)
+                    )
 
-    def _limit(self, process: int, limit: int, most: int) -> None:
+    def _impose_limit(self, process: int, limit: int, maximum: int) -> None:
         import resource
 
         soft, hard = resource.prlimit(process, limit)
-        if hard == resource.RLIM_INFINITY or most < hard:
-            resource.prlimit(process, limit, (most, hard))
-            self._usual[process, limit] = soft, hard
-            self._given.add((limit, most))
+        if hard == resource.RLIM_INFINITY or maximum < hard:
+            resource.prlimit(process, limit, (maximum, hard))
+            self._original[process, limit] = soft, hard
+            self._imposed.add((limit, maximum))
 
-    def _give_back(self) -> None:
+    def _restore_limits(self) -> None:
         """Restore the original rlimits of all processes.
 
         A process that was forked meanwhile has inherited a reduced limit, and gets its parent's original one.
@@ -108,37 +110,37 @@ class Shortage:
         import resource
 
         seen: set[int] = set()
-        found = bool(self._given)
+        found = bool(self._imposed)
         while found:
             found = False
-            new = _processes() - seen
+            new = _list_processes() - seen
             seen |= new
-            for process, (limit, most) in itertools.product(new, self._given):
+            for process, (limit, maximum) in itertools.product(new, self._imposed):
                 with suppress(ProcessLookupError, FileNotFoundError):
-                    usual = self._usual_of(process, limit)
+                    original = self._original_limit(process, limit)
                     # it has not changed the limit itself
-                    if resource.prlimit(process, limit) == (most, usual[1]):
+                    if resource.prlimit(process, limit) == (maximum, original[1]):
                         found = True
-                        resource.prlimit(process, limit, usual)
-        self._usual.clear()
-        self._given.clear()
+                        resource.prlimit(process, limit, original)
+        self._original.clear()
+        self._imposed.clear()
 
-    def _usual_of(self, process: int, limit: int) -> tuple[int, int]:
+    def _original_limit(self, process: int, limit: int) -> tuple[int, int]:
         """Return the original rlimit of the process or of its nearest ancestor. Orphans get the init's."""
         import resource
 
-        while process > _INIT and (process, limit) not in self._usual:
-            process = _told(process, "PPid")
-        return self._usual.get((process, limit)) or resource.getrlimit(limit)
+        while process > _INIT and (process, limit) not in self._original:
+            process = _read_status_field(process, "PPid")
+        return self._original.get((process, limit)) or resource.getrlimit(limit)
 
     @property
-    def turn_ms(self) -> int | None:
-        """The milliseconds until `turn` is next due, or None if the processes are not being throttled."""
+    def next_tick_ms(self) -> int | None:
+        """The milliseconds until `tick` is next due, or None if the processes are not being throttled."""
         if self._share == 1.0 or self.paused:
             return None
         return max(0, round(1000 * (self._due - time.monotonic())))
 
-    def turn(self) -> None:
+    def tick(self) -> None:
         """Stop or continue the processes if the current phase of the throttling cycle is over."""
         now = time.monotonic()
         if self._share == 1.0 or self.paused or now < self._due:
@@ -148,13 +150,18 @@ class Shortage:
         self._due = now + _PERIOD_SECONDS * (1.0 - self._share if self._stopped else self._share)
 
 
-def _processes() -> set[int]:
+def _list_processes() -> set[int]:
     return {int(name) for name in os.listdir("/proc") if name.isdigit()} - {_INIT}
 
 
-def _told(process: int, field: str) -> int:
+def _read_status_field(process: int, field: str) -> int:
     """Return a numeric field of /proc/<pid>/status, or 0 if it is absent because the process has exited."""
     for line in Path(f"/proc/{process}/status").read_text().splitlines():
         if line.startswith(f"{field}:"):
             return int(line.split()[1])
     return 0
+
+
+# The names of earlier releases.
+Scarcity = ResourceLimits
+PLENTY = NO_LIMITS

@@ -49,7 +49,7 @@ class Skew:
         }
         return frozenset(capability for capability, amount in wrong.items() if amount)
 
-    def off_ns(self, age_ns: int) -> int:
+    def offset_ns_at(self, age_ns: int) -> int:
         """Return the wall clock's total offset, `age_ns` after the skew was applied."""
         off_ns = round(self.offset * 1e9) + (age_ns * round(self.drift * 2**32) >> 32)
         if self.strobe and age_ns // round(self.period * 1e9) % 2:
@@ -57,5 +57,7 @@ class Skew:
         return off_ns
 
 
-RIGHT = Skew()
+NO_SKEW = Skew()
 """No skew: the clocks are correct."""
+
+RIGHT = NO_SKEW  # the name of earlier releases

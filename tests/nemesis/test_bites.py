@@ -21,7 +21,7 @@ from splitbrain.harness.systems.memory import Memory
 from splitbrain.harness.test import Environment, Package
 from splitbrain.harness.worlds import Scarcity
 from splitbrain.harness.worlds.netns.cluster import Netns
-from splitbrain.harness.worlds.real.disk_faults import DISKS
+from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES
 from splitbrain.nemesis.power import Power
 from tests.support.nemeses import ALL, Watched, on_cluster, package, starts
 from tests.support.privileges import require_fuse
@@ -34,7 +34,7 @@ def test_a_power_cut_says_on_whose_disk_nothing_was_ever_written(tmp_path: Path)
 
     async def work() -> None:
         world = Netns()
-        world.needed = DISKS
+        world.needed = DISK_CAPABILITIES
         cluster = await world.open(("n1",), tmp_path)
         environment = Environment(cluster, Memory(), Options(("n1",), 1), Random(1))
         try:

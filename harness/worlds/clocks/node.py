@@ -10,9 +10,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from splitbrain.harness.worlds.clocks import ptrace, vdso, waits
-from splitbrain.harness.worlds.skew import RIGHT, Skew
+from splitbrain.harness.worlds.skew import NO_SKEW, Skew
 
-TURN_SECONDS = 0.1
+TICK_SECONDS = 0.1
 """The interval between scans for new processes and overdue waits."""
 SIGNALS_MAX = 100
 """A process that has received this many signals is no longer traced, because each costs it about 50 us."""
@@ -26,160 +26,162 @@ class Clock:
     """
 
     def __init__(self) -> None:
-        self._skew = RIGHT
+        self._skew = NO_SKEW
         self._since_ns = 0
-        self._followed: dict[int, int] = {}
+        self._traced: dict[int, int] = {}
         """The traced processes, with the number of signals that each may still receive."""
         self._known: set[int] = set()
         """The processes of the last scan. A known process that was detached is not traced again."""
-        os.register_at_fork(after_in_child=self._offer)
+        os.register_at_fork(after_in_child=self._request_tracing)
 
     @property
-    def is_off(self) -> bool:
-        return self._skew != RIGHT
+    def is_skewed(self) -> bool:
+        return self._skew != NO_SKEW
 
     @property
-    def turn_ms(self) -> int | None:
-        """The milliseconds until `turn` is next due, or None if the clock is not skewed."""
-        return round(TURN_SECONDS * 1000) if self.is_off else None
+    def next_tick_ms(self) -> int | None:
+        """The milliseconds until `tick` is next due, or None if the clock is not skewed."""
+        return round(TICK_SECONDS * 1000) if self.is_skewed else None
 
     def set(self, skew: Skew) -> None:
         """Apply `skew` to the wall clock of all processes. Raises vdso.Unfit."""
-        for process in list(self._followed):
-            self._let_go(process)
+        for process in list(self._traced):
+            self._detach(process)
         self._skew, self._since_ns = skew, time.time_ns()
-        self._known = _processes()
-        if self.is_off:
+        self._known = _list_processes()
+        if self.is_skewed:
             for process in self._known:
                 with suppress(ProcessLookupError):
-                    self._set_off(process)
+                    self._patch(process)
         else:
-            self._set_right()
+            self._unpatch_all()
 
-    def turn(self) -> None:
+    def tick(self) -> None:
         """Patch processes that are new or have executed a program untraced, and time out overdue waits."""
-        if self.is_off:
-            there = _processes()
-            for process in there - self._followed.keys():
-                with suppress(OSError, vdso.Unfit):  # it has exited, or `ask` will report the error
-                    if process not in self._known or not vdso.is_off(process):
-                        self._set_off(process)
+        if self.is_skewed:
+            there = _list_processes()
+            for process in there - self._traced.keys():
+                with suppress(
+                    OSError, vdso.ClockUnsupported
+                ):  # it has exited, or `read_time` will report the error
+                    if process not in self._known or not vdso.is_patched(process):
+                        self._patch(process)
             self._known = there
-            self._end_waits()
+            self._time_out_waits()
 
-    def _end_waits(self) -> None:
+    def _time_out_waits(self) -> None:
         true_ns = time.time_ns()
-        now_ns = true_ns + self._skew.off_ns(true_ns - self._since_ns)
+        now_ns = true_ns + self._skew.offset_ns_at(true_ns - self._since_ns)
         if now_ns <= true_ns:  # the kernel has already timed them out
             return
         for process in self._known:
-            with suppress(OSError):  # it has exited, or `ask` will report the error
-                for thread in waits.overdue(process, now_ns):
-                    with self._unfollowed(process):
-                        waits.end(thread, now_ns)
+            with suppress(OSError):  # it has exited, or `read_time` will report the error
+                for thread in waits.find_overdue(process, now_ns):
+                    with self._detached(process):
+                        waits.time_out(thread, now_ns)
 
-    def ask(self, process: int) -> tuple[int, int] | None:
+    def read_time(self, process: int) -> tuple[int, int] | None:
         """Return the process's wall clock and the true time, in nanoseconds, or None if it has exited or is
         paused."""
-        with suppress(ProcessLookupError), self._unfollowed(process):
-            return vdso.ask(process)
+        with suppress(ProcessLookupError), self._detached(process):
+            return vdso.read_time(process)
         return None
 
     @contextmanager
-    def _unfollowed(self, process: int) -> Iterator[None]:
-        """Detach from the process for the duration of the block, since `ptrace.held` must attach to it
+    def _detached(self, process: int) -> Iterator[None]:
+        """Detach from the process for the duration of the block, since `ptrace.stop_thread` must attach to it
         anew."""
-        signals = self._followed.get(process)
+        signals = self._traced.get(process)
         if signals is not None:
-            self._let_go(process)
+            self._detach(process)
         yield
         if signals is not None:
-            self._follow(process, signals)
+            self._trace(process, signals)
 
-    def _set_off(self, process: int) -> None:
-        vdso.set_off(process, self._skew, self._since_ns)
-        if len(ptrace.threads(process)) == 1:
-            self._follow(process)
+    def _patch(self, process: int) -> None:
+        vdso.patch(process, self._skew, self._since_ns)
+        if len(ptrace.list_threads(process)) == 1:
+            self._trace(process)
 
-    def _set_right(self) -> None:
+    def _unpatch_all(self) -> None:
         """Unpatch all processes. The scan repeats because a process that is still patched may fork
         meanwhile."""
         right: set[int] = set()
         found = True
         while found:
             found = False
-            for process in _processes() - right:
+            for process in _list_processes() - right:
                 right.add(process)
                 with suppress(ProcessLookupError):
-                    if vdso.is_off(process):
+                    if vdso.is_patched(process):
                         found = True
-                        vdso.set_right(process)
+                        vdso.unpatch(process)
 
     # --- Traced processes
 
-    def _offer(self) -> None:
+    def _request_tracing(self) -> None:
         """In a newly forked child, ask to be traced if the clock is skewed."""
-        if self.is_off:
-            ptrace.offer()
+        if self.is_skewed:
+            ptrace.trace_me()
 
     def accept(self, child: int) -> None:
         """Patch and trace a child that was spawned while the clock was skewed."""
         with suppress(ProcessLookupError):  # the init's reaper reports its exit
-            ptrace.accept(child, ptrace.FOLLOW)
-            self._followed[child] = SIGNALS_MAX
-            self._go_on_as_new(child)
+            ptrace.seize_child(child, ptrace.FOLLOW)
+            self._traced[child] = SIGNALS_MAX
+            self._update_and_resume(child)
 
-    def _follow(self, process: int, signals: int = SIGNALS_MAX) -> None:
+    def _trace(self, process: int, signals: int = SIGNALS_MAX) -> None:
         ptrace.seize(process, ptrace.FOLLOW)
-        self._followed[process] = signals
+        self._traced[process] = signals
 
-    def stopped(self, thread: int, status: int) -> None:
+    def handle_stop(self, thread: int, status: int) -> None:
         """Handle the ptrace stop of a traced thread, and resume the thread."""
         event, number = status >> 16, os.WSTOPSIG(status)
-        is_new = thread not in self._followed
-        left = self._followed.setdefault(thread, SIGNALS_MAX)
+        is_new = thread not in self._traced
+        left = self._traced.setdefault(thread, SIGNALS_MAX)
         with suppress(ProcessLookupError):  # killed meanwhile
             if event == ptrace.EXEC:
-                self._go_on_as_new(thread)
+                self._update_and_resume(thread)
             elif event == 0 and left:
-                self._followed[thread] -= number != signal.SIGCHLD
-                ptrace.go_on(thread, number)
+                self._traced[thread] -= number != signal.SIGCHLD
+                ptrace.resume(thread, number)
             elif event == ptrace.STOP and number != signal.SIGTRAP:
-                ptrace.stay(thread)
-            elif event in (0, ptrace.CLONE) or not _is_process(thread):
+                ptrace.listen(thread)
+            elif event in (0, ptrace.CLONE) or not _is_main_thread(thread):
                 # It gets too many signals, has become multithreaded, or is a secondary thread.
-                del self._followed[thread]
-                ptrace.let_go(thread, ptrace.signal_of(status))
+                del self._traced[thread]
+                ptrace.detach(thread, ptrace.pending_signal(status))
             elif is_new:
-                self._go_on_as_new(thread)
+                self._update_and_resume(thread)
             else:
-                ptrace.go_on(thread)
+                ptrace.resume(thread)
 
-    def ended(self, thread: int) -> None:
-        self._followed.pop(thread, None)
+    def handle_exit(self, thread: int) -> None:
+        self._traced.pop(thread, None)
 
-    def _go_on_as_new(self, process: int) -> None:
+    def _update_and_resume(self, process: int) -> None:
         """Bring a process that has just executed or forked in line with the current skew, and resume it."""
-        with suppress(OSError, vdso.Unfit):
-            if self.is_off:
-                vdso.put(process, process, self._skew, self._since_ns)
-            elif vdso.is_off(process):
-                vdso.put_back(process, process)
-        ptrace.go_on(process)
+        with suppress(OSError, vdso.ClockUnsupported):
+            if self.is_skewed:
+                vdso.write_patch(process, process, self._skew, self._since_ns)
+            elif vdso.is_patched(process):
+                vdso.write_original(process, process)
+        ptrace.resume(process)
 
-    def _let_go(self, process: int) -> None:
-        del self._followed[process]
+    def _detach(self, process: int) -> None:
+        del self._traced[process]
         with suppress(ProcessLookupError):
             ptrace.interrupt(process)
             if (status := ptrace.await_stop(process)) is not None:
-                ptrace.let_go(process, ptrace.signal_of(status))
+                ptrace.detach(process, ptrace.pending_signal(status))
 
 
-def _processes() -> set[int]:
+def _list_processes() -> set[int]:
     return {int(one.name) for one in Path("/proc").iterdir() if one.name.isdigit()} - {os.getpid()}
 
 
-def _is_process(thread: int) -> bool:
+def _is_main_thread(thread: int) -> bool:
     """Return whether the thread is the main thread of its process."""
     with suppress(FileNotFoundError, ProcessLookupError), open(f"/proc/{thread}/status") as status:
         return f"\nTgid:\t{thread}\n" in status.read()

@@ -25,10 +25,10 @@ FOLLOW = 1 << FORK | 1 << VFORK | 1 << CLONE | 1 << EXEC
 
 _ALL = 0x40000000  # wait(2): threads, too
 _REGISTERS = struct.Struct("27Q")
-R10, R9, R8, RAX, RDX, RSI, RDI, CALLED, RIP, RSP = 7, 8, 9, 10, 12, 13, 14, 15, 16, 19
+R10, R9, R8, RAX, RDX, RSI, RDI, ORIG_RAX, RIP, RSP = 7, 8, 9, 10, 12, 13, 14, 15, 16, 19
 """Indexes into the register list. CALLED is orig_rax: the current system call, which the kernel may
 restart."""
-NOTHING = (1 << 64) - 1
+MINUS_ONE = (1 << 64) - 1
 """-1 as an unsigned 64-bit value. In orig_rax it means that no system call is in progress."""
 _STOP_SECONDS = 1.0
 
@@ -43,14 +43,14 @@ def _ptrace(request: int, thread: int, address: int = 0, data: object = 0) -> No
         raise OSError(number, os.strerror(number))
 
 
-def offer() -> None:
-    """Ask to be traced by the parent, so that this child stops after its exec. The parent must `accept`
+def trace_me() -> None:
+    """Ask to be traced by the parent, so that this child stops after its exec. The parent must `seize_child`
     it."""
     _ptrace(_TRACEME, 0)
 
 
-def accept(child: int, options: int) -> None:
-    """`seize` a child that called `offer`, leaving it stopped before the first instruction of its program.
+def seize_child(child: int, options: int) -> None:
+    """`seize` a child that called `trace_me`, leaving it stopped before the first instruction of its program.
 
     PTRACE_TRACEME alone would not allow interrupting or pausing it. Raises ProcessLookupError if it has
     exited.
@@ -58,7 +58,7 @@ def accept(child: int, options: int) -> None:
     if await_stop(child) is None:
         raise ProcessLookupError(child)
     os.kill(child, signal.SIGSTOP)
-    let_go(child)
+    detach(child)
     os.waitid(os.P_PID, child, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
     seize(child, options)
     os.kill(child, signal.SIGCONT)
@@ -67,7 +67,7 @@ def accept(child: int, options: int) -> None:
 
 
 def seize(thread: int, options: int = 0) -> None:
-    """Attach to the thread, so that its signals and events stop it until `let_go`.
+    """Attach to the thread, so that its signals and events stop it until `detach`.
 
     Raises ProcessLookupError if it has exited or is already attached, as the child of a traced process is.
     """
@@ -92,17 +92,17 @@ def interrupt(thread: int) -> None:
     _ptrace(_INTERRUPT, thread)
 
 
-def go_on(thread: int, number: int = 0) -> None:
+def resume(thread: int, number: int = 0) -> None:
     """Resume the thread, and deliver the signal `number` unless that is 0."""
     _ptrace(_CONT, thread, 0, number)
 
 
-def stay(thread: int) -> None:
+def listen(thread: int) -> None:
     """Leave the thread in its group-stop (PTRACE_LISTEN). It reports another stop when it gets SIGCONT."""
     _ptrace(_LISTEN, thread)
 
 
-def let_go(thread: int, number: int = 0) -> None:
+def detach(thread: int, number: int = 0) -> None:
     """Detach from the thread, and deliver the signal `number` unless that is 0. A paused thread stays
     paused."""
     _ptrace(_DETACH, thread, 0, number)
@@ -130,7 +130,7 @@ def read(thread: int, address: int, length: int) -> bytes:
         raise ProcessLookupError(thread) from error
 
 
-def registers(thread: int) -> list[int]:
+def get_registers(thread: int) -> list[int]:
     room = ctypes.create_string_buffer(_REGISTERS.size)
     _ptrace(_GETREGS, thread, 0, ctypes.addressof(room))
     return list(_REGISTERS.unpack(room.raw))
@@ -142,12 +142,12 @@ def set_registers(thread: int, values: list[int]) -> None:
 
 
 @contextmanager
-def deaf(thread: int, *but: signal.Signals) -> Iterator[None]:
-    """Block all signals except `but` in a stopped thread, for the duration of the block. They arrive
+def block_signals(thread: int, *allowed: signal.Signals) -> Iterator[None]:
+    """Block all signals except `allowed` in a stopped thread, for the duration of the block. They arrive
     afterwards."""
-    mask, heard = ctypes.c_uint64(), sum(1 << number - 1 for number in but)
+    mask, unblocked = ctypes.c_uint64(), sum(1 << number - 1 for number in allowed)
     _ptrace(_GETSIGMASK, thread, 8, ctypes.addressof(mask))
-    _ptrace(_SETSIGMASK, thread, 8, ctypes.addressof(ctypes.c_uint64(~heard)))
+    _ptrace(_SETSIGMASK, thread, 8, ctypes.addressof(ctypes.c_uint64(~unblocked)))
     try:
         yield
     finally:
@@ -187,13 +187,13 @@ def run(thread: int, *, step: bool) -> None:
         raise ProcessLookupError(thread)
 
 
-def signal_of(status: int) -> int:
+def pending_signal(status: int) -> int:
     """Return the signal that caused a stop and has yet to be delivered, or 0 if a ptrace event caused it."""
     return 0 if status >> 16 else os.WSTOPSIG(status)
 
 
 @contextmanager
-def held(thread: int) -> Iterator[None]:
+def stop_thread(thread: int) -> Iterator[None]:
     """Stop one thread for the duration of the block. Raises ProcessLookupError if it has exited or is
     paused."""
     seize(thread)
@@ -206,10 +206,10 @@ def held(thread: int) -> Iterator[None]:
         yield
     finally:
         with suppress(ProcessLookupError):  # killed meanwhile
-            let_go(thread, signal_of(status))
+            detach(thread, pending_signal(status))
 
 
-def threads(process: int) -> set[int]:
+def list_threads(process: int) -> set[int]:
     """Return the thread ids of the process. Raises ProcessLookupError if it has exited."""
     try:
         return {int(name) for name in os.listdir(f"/proc/{process}/task")}
@@ -218,13 +218,13 @@ def threads(process: int) -> set[int]:
 
 
 @contextmanager
-def still(process: int) -> Iterator[list[int]]:
+def stop_process(process: int) -> Iterator[list[int]]:
     """Stop all threads of the process during the block, and yield their ids. Raises ProcessLookupError if it
     has none."""
     stopped: dict[int, int] = {}
     seen: set[int] = set()
     try:
-        while new := threads(process) - seen:
+        while new := list_threads(process) - seen:
             seen |= new
             seized = []
             for thread in new:
@@ -234,11 +234,11 @@ def still(process: int) -> Iterator[list[int]]:
                     interrupt(thread)
             for thread in seized:
                 if (status := await_stop(thread)) is not None:
-                    stopped[thread] = signal_of(status)
+                    stopped[thread] = pending_signal(status)
         if not stopped:
             raise ProcessLookupError(process)
         yield list(stopped)
     finally:
         for thread, number in stopped.items():
             with suppress(ProcessLookupError):
-                let_go(thread, number)
+                detach(thread, number)

@@ -22,8 +22,8 @@ from typing import NamedTuple
 
 from splitbrain.harness.worlds.clocks import ptrace
 from splitbrain.harness.worlds.clocks.ptrace import (
-    CALLED,
-    NOTHING,
+    MINUS_ONE,
+    ORIG_RAX,
     R8,
     R9,
     R10,
@@ -59,11 +59,11 @@ _AT_PAGESZ, _AT_SYSINFO_EHDR = 6, 33
 _ADDRESSES = struct.Struct("<QQ")
 
 
-class Unfit(Exception):
+class ClockUnsupported(Exception):
     """An error raised when the clock of a process, or of any process on this machine, cannot be skewed."""
 
 
-class _Functions(NamedTuple):
+class _Layout(NamedTuple):
     """The layout of this kernel's 64-bit vDSO. Offsets are relative to its first page."""
 
     image: bytes
@@ -75,23 +75,25 @@ class _Functions(NamedTuple):
 
 
 @cache
-def _functions() -> _Functions:
+def _read_layout() -> _Layout:
     """Return the layout of this kernel's vDSO. Raises Unfit if it cannot be patched."""
     if platform.machine() != "x86_64":
-        raise Unfit(f"clock faults need x86-64, and this machine is {platform.machine()}")
+        raise ClockUnsupported(f"clock faults need x86-64, and this machine is {platform.machine()}")
     with open("/proc/self/maps") as maps:
         areas = [line.split()[0].split("-") for line in maps if line.rstrip().endswith("[vdso]")]
     if not areas:
-        raise Unfit("the kernel gives processes no vDSO: it was booted with vdso=0, or is not Linux")
+        raise ClockUnsupported(
+            "the kernel gives processes no vDSO: it was booted with vdso=0, or is not Linux"
+        )
     first, last = (int(address, 16) for address in areas[0])
     image = ptrace.read(os.getpid(), first, last - first)
     places, end = _parse(image)
     room = (end + 15) & ~15
-    if lacking := _ENTRIES.keys() - places.keys():
-        raise Unfit(f"the kernel's vDSO has no {', '.join(sorted(lacking))}")
+    if missing := _ENTRIES.keys() - places.keys():
+        raise ClockUnsupported(f"the kernel's vDSO has no {', '.join(sorted(missing))}")
     if len(image) - room < VARIABLES.size + len(CODE):
-        raise Unfit("the kernel's vDSO leaves no room behind its functions")
-    return _Functions(image, places, room, image.index(_SYSCALL, min(places.values())))
+        raise ClockUnsupported("the kernel's vDSO leaves no room behind its functions")
+    return _Layout(image, places, room, image.index(_SYSCALL, min(places.values())))
 
 
 def _parse(image: bytes) -> tuple[dict[str, int], int]:
@@ -115,7 +117,7 @@ def _parse(image: bytes) -> tuple[dict[str, int], int]:
     return places, end
 
 
-def missing() -> str | None:
+def why_unavailable() -> str | None:
     """Return why clock faults do not work on this machine, with the remedy, or None. Tests on a child
     process."""
     child = os.fork()
@@ -123,8 +125,8 @@ def missing() -> str | None:
         signal.pause()
         os._exit(0)
     try:
-        set_off(child, Skew(offset=1.0), 0)
-    except Unfit as error:
+        patch(child, Skew(offset=1.0), 0)
+    except ClockUnsupported as error:
         return str(error)
     finally:
         os.kill(child, signal.SIGKILL)
@@ -132,7 +134,7 @@ def missing() -> str | None:
     return None
 
 
-def _scope() -> int:
+def _read_ptrace_scope() -> int:
     """Return Yama's ptrace_scope setting (ptrace(2)), or 0 if the kernel has no Yama."""
     try:
         with open("/proc/sys/kernel/yama/ptrace_scope") as file:
@@ -141,17 +143,17 @@ def _scope() -> int:
         return 0
 
 
-def _forbidden(error: OSError) -> Unfit:
-    if (scope := _scope()) > 1:
+def _permission_error(error: OSError) -> ClockUnsupported:
+    if (scope := _read_ptrace_scope()) > 1:
         remedy = f"kernel.yama.ptrace_scope is {scope}: sudo sysctl kernel.yama.ptrace_scope=1" + (
             ", after a restart without it" if scope == 3 else ""
         )
     else:
         remedy = "a container's seccomp profile may forbid ptrace: --security-opt seccomp=unconfined"
-    return Unfit(f"the kernel lets nobody change another process ({error.strerror}); {remedy}")
+    return ClockUnsupported(f"the kernel lets nobody change another process ({error.strerror}); {remedy}")
 
 
-def _base(process: int) -> int:
+def _find_vdso(process: int) -> int:
     """Return the address of the process's vDSO. Raises ProcessLookupError if it has exited or is in an
     exec."""
     try:
@@ -168,67 +170,71 @@ def _base(process: int) -> int:
     base = entries.get(_AT_SYSINFO_EHDR)
     if base is None:
         with open(f"/proc/{process}/comm") as name:
-            raise Unfit(f"{name.read().strip()} is a 32-bit program, whose clock cannot be changed")
+            raise ClockUnsupported(
+                f"{name.read().strip()} is a 32-bit program, whose clock cannot be changed"
+            )
     return base
 
 
-def _jumps() -> dict[int, bytes]:
+def _jump_instructions() -> dict[int, bytes]:
     """Return the jump instructions that overwrite the start of the vDSO's functions, by offset."""
-    functions = _functions()
-    code = functions.room + VARIABLES.size
+    layout = _read_layout()
+    code = layout.room + VARIABLES.size
     return {
-        (place := functions.places[name]): _JUMP.pack(0xE9, code + entry - place - _JUMP.size)
+        (place := layout.places[name]): _JUMP.pack(0xE9, code + entry - place - _JUMP.size)
         for name, entry in _ENTRIES.items()
     }
 
 
-def beginnings(process: int) -> bytes:
+def read_entry_points(process: int) -> bytes:
     """Return the first bytes of each clock function in the process. Raises ProcessLookupError if it has
     exited."""
-    base = _base(process)
-    return b"".join(ptrace.read(process, base + place, len(jump)) for place, jump in _jumps().items())
+    base = _find_vdso(process)
+    return b"".join(
+        ptrace.read(process, base + place, len(jump)) for place, jump in _jump_instructions().items()
+    )
 
 
-def is_off(process: int) -> bool:
+def is_patched(process: int) -> bool:
     """Return whether the process's vDSO is patched. Raises ProcessLookupError if it has exited."""
-    return beginnings(process) == b"".join(_jumps().values())
+    return read_entry_points(process) == b"".join(_jump_instructions().values())
 
 
-def set_off(process: int, skew: Skew, since_ns: int) -> None:
+def patch(process: int, skew: Skew, since_ns: int) -> None:
     """Stop the process and skew its wall clock, as if `skew` had been applied at `since_ns`.
 
     Raises Unfit, or ProcessLookupError if the process has exited.
     """
-    _functions()  # raise Unfit before touching the process
+    _read_layout()  # raise Unfit before touching the process
     try:
-        with ptrace.still(process) as threads:
+        with ptrace.stop_process(process) as threads:
             for thread in threads:
-                if _is_amid(thread, process):
-                    with ptrace.deaf(thread, signal.SIGTRAP):
-                        while _is_amid(thread, process):
+                if _is_inside_patch(thread, process):
+                    with ptrace.block_signals(thread, signal.SIGTRAP):
+                        while _is_inside_patch(thread, process):
                             ptrace.run(thread, step=True)
-            put(process, threads[0], skew, since_ns)
+            write_patch(process, threads[0], skew, since_ns)
     except PermissionError as error:
-        raise _forbidden(error) from error
+        raise _permission_error(error) from error
 
 
-def _is_amid(thread: int, process: int) -> bool:
+def _is_inside_patch(thread: int, process: int) -> bool:
     """Return whether the thread is stopped inside the bytes to be overwritten, or while reading the
     variables."""
-    place = ptrace.registers(thread)[RIP] - _base(process)
-    code = _functions().room + VARIABLES.size
+    place = ptrace.get_registers(thread)[RIP] - _find_vdso(process)
+    code = _read_layout().room + VARIABLES.size
     return any(
         first < place < first + length
         for first, length in (
-            *((first, len(jump)) for first, jump in _jumps().items()),
+            *((first, len(jump)) for first, jump in _jump_instructions().items()),
             (code + _READING.start, len(_READING)),
         )
     )
 
 
-def put(process: int, thread: int, skew: Skew, since_ns: int) -> None:
+def write_patch(process: int, thread: int, skew: Skew, since_ns: int) -> None:
     """Write the patch for `skew` into a stopped process, through one of its threads."""
-    base, functions = _base(process), _functions()
+    base, layout = _find_vdso(process), _read_layout()
     variables = VARIABLES.pack(
         since_ns,
         round(skew.offset * 1e9),
@@ -236,61 +242,65 @@ def put(process: int, thread: int, skew: Skew, since_ns: int) -> None:
         round(skew.strobe * 1e9),
         round(skew.period * 1e9),
     )
-    ptrace.write(thread, base + functions.room, variables + CODE)
-    for place, jump in _jumps().items():
+    ptrace.write(thread, base + layout.room, variables + CODE)
+    for place, jump in _jump_instructions().items():
         ptrace.write(thread, base + place, jump)
 
 
-def set_right(process: int) -> None:
+def unpatch(process: int) -> None:
     """Stop the process and restore its original vDSO functions. Raises ProcessLookupError if it has
     exited."""
-    with ptrace.still(process) as threads:
-        put_back(process, threads[0])
+    with ptrace.stop_process(process) as threads:
+        write_original(process, threads[0])
 
 
-def put_back(process: int, thread: int) -> None:
+def write_original(process: int, thread: int) -> None:
     """Restore the original vDSO functions of a stopped process, through one of its threads."""
-    base, functions = _base(process), _functions()
-    for place, jump in _jumps().items():
-        ptrace.write(thread, base + place, functions.image[place : place + len(jump)])
+    base, layout = _find_vdso(process), _read_layout()
+    for place, jump in _jump_instructions().items():
+        ptrace.write(thread, base + place, layout.image[place : place + len(jump)])
 
 
-def ask(process: int) -> tuple[int, int]:
+def read_time(process: int) -> tuple[int, int]:
     """Return the process's wall clock and this process's, in nanoseconds.
 
     The process's main thread is made to call clock_gettime. It does so on a temporary stack, because the
     stacks of some languages have no spare room. Raises ProcessLookupError if the process has exited.
     """
-    base, functions = _base(process), _functions()
-    code = base + functions.room + VARIABLES.size
-    with ptrace.held(process), ptrace.deaf(process, signal.SIGTRAP):
-        before = ptrace.registers(process)
+    base, layout = _find_vdso(process), _read_layout()
+    code = base + layout.room + VARIABLES.size
+    with ptrace.stop_thread(process), ptrace.block_signals(process, signal.SIGTRAP):
+        before = ptrace.get_registers(process)
         ptrace.write(process, code, CODE)
         try:
-            page = _call_kernel(process, _MMAP, 0, _PAGE_BYTES, 3, 0x22, NOTHING, 0)  # private and anonymous
+            page = _inject_syscall(
+                process, _MMAP, 0, _PAGE_BYTES, 3, 0x22, MINUS_ONE, 0
+            )  # private and anonymous
             top = page + _PAGE_BYTES - 72
             ptrace.write(process, top, (code + _DONE).to_bytes(8, "little"))
-            _set(process, {RIP: base + functions.places["__vdso_clock_gettime"], RDI: 0, RSI: page, RSP: top})
+            _update_registers(
+                process, {RIP: base + layout.places["__vdso_clock_gettime"], RDI: 0, RSI: page, RSP: top}
+            )
             before_ns = time.time_ns()
             ptrace.run(process, step=False)
             after_ns = time.time_ns()
             seconds, nanoseconds = struct.unpack("<2q", ptrace.read(process, page, 16))
-            _call_kernel(process, _MUNMAP, page, _PAGE_BYTES)
+            _inject_syscall(process, _MUNMAP, page, _PAGE_BYTES)
         finally:
             with suppress(ProcessLookupError):
                 ptrace.set_registers(process, before)
     return seconds * 1_000_000_000 + nanoseconds, (before_ns + after_ns) // 2
 
 
-def _call_kernel(thread: int, number: int, *arguments: int) -> int:
+def _inject_syscall(thread: int, number: int, *arguments: int) -> int:
     where = dict(zip((RDI, RSI, RDX, R10, R8, R9), arguments, strict=False))
-    _set(thread, {RIP: _base(thread) + _functions().syscall, RAX: number, **where})
+    _update_registers(thread, {RIP: _find_vdso(thread) + _read_layout().syscall, RAX: number, **where})
     ptrace.run(thread, step=True)
-    return ptrace.registers(thread)[RAX]
+    return ptrace.get_registers(thread)[RAX]
 
 
-def _set(thread: int, changed: Mapping[int, int]) -> None:
-    values = ptrace.registers(thread)
-    for register, value in {CALLED: NOTHING, **changed}.items():
+def _update_registers(thread: int, changed: Mapping[int, int]) -> None:
+    values = ptrace.get_registers(thread)
+    for register, value in {ORIG_RAX: MINUS_ONE, **changed}.items():
         values[register] = value
     ptrace.set_registers(thread, values)

@@ -16,22 +16,22 @@ from splitbrain.harness.worlds.clocks import ptrace
 _FUTEX, _RESTART_SYSCALL = 202, 219
 """System call numbers. A wait that was stopped once continues as restart_syscall, with the same arguments."""
 _WAIT_BITSET, _PRIVATE, _CLOCK_REALTIME, _MATCH_ANY = 9, 128, 256, 0xFFFFFFFF
-_INTERRUPTED = -516 & ptrace.NOTHING
+_INTERRUPTED = -516 & ptrace.MINUS_ONE
 """ERESTART_RESTARTBLOCK: the thread was not woken, and will resume its wait."""
 _TIMESPEC = struct.Struct("qq")
 
 
-def overdue(process: int, now_ns: int) -> list[int]:
+def find_overdue(process: int, now_ns: int) -> list[int]:
     """Return the threads that wait for a deadline before `now_ns`. Raises ProcessLookupError."""
-    return [thread for thread in ptrace.threads(process) if _is_overdue(thread, now_ns)]
+    return [thread for thread in ptrace.list_threads(process) if _is_overdue(thread, now_ns)]
 
 
-def end(thread: int, now_ns: int) -> None:
+def time_out(thread: int, now_ns: int) -> None:
     """Make the thread's wait return ETIMEDOUT, if it is still overdue. The thread must not be traced."""
-    with suppress(ProcessLookupError), ptrace.held(thread):
-        registers = ptrace.registers(thread)
+    with suppress(ProcessLookupError), ptrace.stop_thread(thread):
+        registers = ptrace.get_registers(thread)
         if registers[ptrace.RAX] == _INTERRUPTED and _is_overdue(thread, now_ns):
-            registers[ptrace.RAX] = -errno.ETIMEDOUT & ptrace.NOTHING
+            registers[ptrace.RAX] = -errno.ETIMEDOUT & ptrace.MINUS_ONE
             ptrace.set_registers(thread, registers)
 
 

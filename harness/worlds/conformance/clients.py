@@ -11,10 +11,10 @@ from typing import Any
 from splitbrain.harness.errors import Indeterminate, Refused
 from splitbrain.harness.worlds import ClientError, SetupError
 from splitbrain.harness.worlds.conformance import suite
-from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, PROBE_PORT, Probes, check, raises
+from splitbrain.harness.worlds.conformance.suite import ALL_LINKS, PROBE_PORT, Probes, assert_raises, check
 
 
-class Blocking:
+class BlockingClient:
     """A blocking client of the probe, which dials the given address as most client libraries do."""
 
     def __init__(self, address: str) -> None:
@@ -30,7 +30,7 @@ class Blocking:
     def refuse(self) -> None:
         raise Refused("not today")
 
-    def doubt(self) -> None:
+    def raise_indeterminate(self) -> None:
         raise Indeterminate("who knows")
 
     def fail(self) -> None:
@@ -40,7 +40,7 @@ class Blocking:
         self._socket.close()
 
 
-class Coroutines:
+class AsyncClient:
     """An async client of the probe."""
 
     def __init__(self, address: str) -> None:
@@ -58,12 +58,14 @@ class Coroutines:
 async def a_client_with_sockets_of_its_own_reaches_every_node(probes: Probes) -> None:
     await probes.start()
 
-    async def visit(factory: type[Blocking | Coroutines], node: str) -> None:
+    async def visit(factory: type[BlockingClient | AsyncClient], node: str) -> None:
         client = await probes.cluster.client(factory, probes.cluster.address(node))
         assert await client.ask("environment", "PROBE_OF") == node
         await client.close()
 
-    visits = [visit(factory, node) for node in probes.cluster.nodes for factory in (Blocking, Coroutines)]
+    visits = [
+        visit(factory, node) for node in probes.cluster.nodes for factory in (BlockingClient, AsyncClient)
+    ]
     await asyncio.gather(*visits)
 
 
@@ -71,8 +73,8 @@ async def a_client_with_sockets_of_its_own_reaches_every_node(probes: Probes) ->
 async def a_client_is_cut_off_with_the_node_behind_which_it_stands_and_else_never(probes: Probes) -> None:
     await probes.start()
     there = probes.cluster.address("n2")
-    behind = await probes.cluster.client(Coroutines, there, at="n1")
-    outside = await probes.cluster.client(Coroutines, there)
+    behind = await probes.cluster.client(AsyncClient, there, at="n1")
+    outside = await probes.cluster.client(AsyncClient, there)
     assert await behind.ask("pid") == await outside.ask("pid")
     await probes.cluster.cut(ALL_LINKS)
     assert await outside.ask("pid")
@@ -89,7 +91,7 @@ async def a_client_is_cut_off_with_the_node_behind_which_it_stands_and_else_neve
 @check("clients", "kill")
 async def a_client_behind_a_node_outlives_its_processes(probes: Probes) -> None:
     await probes.start()
-    client = await probes.cluster.client(Coroutines, probes.cluster.address("n2"), at="n1")
+    client = await probes.cluster.client(AsyncClient, probes.cluster.address("n2"), at="n1")
     await probes.cluster.kill("n1")
     assert await client.ask("pid")
 
@@ -97,9 +99,9 @@ async def a_client_behind_a_node_outlives_its_processes(probes: Probes) -> None:
 @check("clients")
 async def outcomes_arrive_as_they_are_and_bugs_with_their_place(probes: Probes) -> None:
     await probes.start("n1")
-    client = await probes.cluster.client(Blocking, probes.cluster.address("n1"))
-    await raises(Refused, client.refuse())
-    await raises(Indeterminate, client.doubt())
+    client = await probes.cluster.client(BlockingClient, probes.cluster.address("n1"))
+    await assert_raises(Refused, client.refuse())
+    await assert_raises(Indeterminate, client.raise_indeterminate())
     try:
         await client.fail()
         raise AssertionError("a bug was swallowed")
@@ -113,7 +115,7 @@ async def outcomes_arrive_as_they_are_and_bugs_with_their_place(probes: Probes) 
 async def a_client_that_hangs_holds_nobody_up(probes: Probes) -> None:
     await probes.start("n1")
     address = probes.cluster.address("n1")
-    hanging, other = [await probes.cluster.client(Blocking, address) for _ in range(2)]
+    hanging, other = [await probes.cluster.client(BlockingClient, address) for _ in range(2)]
     try:
         async with asyncio.timeout(suite.SILENCE_SECONDS):
             await hanging.sleep(1000)
@@ -126,4 +128,4 @@ async def a_client_that_hangs_holds_nobody_up(probes: Probes) -> None:
 
 @check("clients")
 async def a_client_that_cannot_be_imported_is_an_error_that_says_so(probes: Probes) -> None:
-    await raises(SetupError, probes.cluster.client(lambda: None))
+    await assert_raises(SetupError, probes.cluster.client(lambda: None))

@@ -12,9 +12,9 @@ from splitbrain.harness.worlds.conformance.suite import (
     DATAGRAMS,
     NODES,
     Probes,
+    assert_raises,
     check,
     exchange,
-    raises,
 )
 
 # --- Cut
@@ -99,8 +99,8 @@ async def a_cut_outlasts_the_processes(probes: Probes) -> None:
 async def a_cut_of_nodes_that_are_not_there_is_an_error_and_changes_nothing(probes: Probes) -> None:
     await probes.start()
     await probes.cluster.cut([("n1", "n2")])
-    await raises(InjectionError, probes.cluster.cut([("n1", "n9")]))
-    await raises(InjectionError, probes.cluster.cut([("n1", "n1")]))
+    await assert_raises(InjectionError, probes.cluster.cut([("n1", "n9")]))
+    await assert_raises(InjectionError, probes.cluster.cut([("n1", "n1")]))
     await probes.assert_passing(set(ALL_LINKS) - {("n1", "n2")})
 
 
@@ -111,15 +111,15 @@ async def a_cut_of_nodes_that_are_not_there_is_an_error_and_changes_nothing(prob
 async def a_shape_changes_what_goes_over_the_named_directions_and_no_other(probes: Probes) -> None:
     await probes.start()
     await probes.cluster.shape({("n1", "n2"): Shape(lost=1.0), ("n2", "n3"): Shape(twice=1.0)})
-    counts = await _counts(probes, "a")
+    counts = await _count_arrivals(probes, "a")
     assert counts == {**dict.fromkeys(ALL_LINKS, DATAGRAMS), ("n1", "n2"): 0, ("n2", "n3"): 2 * DATAGRAMS}
     await probes.cluster.shape({("n3", "n1"): Shape(lost=0.5)})
-    counts = await _counts(probes, "b")
+    counts = await _count_arrivals(probes, "b")
     some = counts.pop(("n3", "n1"))
     assert 0 < some < DATAGRAMS
     assert set(counts.values()) == {DATAGRAMS}, "all other links are ordinary again"
     await probes.cluster.shape({})
-    assert await _counts(probes, "c") == dict.fromkeys(ALL_LINKS, DATAGRAMS)
+    assert await _count_arrivals(probes, "c") == dict.fromkeys(ALL_LINKS, DATAGRAMS)
 
 
 @check("delay")
@@ -139,23 +139,23 @@ async def ten_milliseconds_are_ten_and_links_that_are_not_shaped_pay_nothing(pro
     await probes.start()
     for name in ("n2", "n3"):
         assert await probes.dials("n1", name, name)
-    before = {name: await _round_trip_ms(probes, name) for name in ("n2", "n3")}
+    before = {name: await _measure_round_trip_ms(probes, name) for name in ("n2", "n3")}
     await probes.cluster.shape({("n1", "n2"): Shape(latency_ms=10.0)})
-    await _settles_at(probes, "n2", before["n2"] + 10.0, within=suite.EXACT_MS)
-    await _settles_at(probes, "n3", before["n3"], within=suite.NOTHING_MS)
+    await _await_round_trip(probes, "n2", before["n2"] + 10.0, within=suite.EXACT_MS)
+    await _await_round_trip(probes, "n3", before["n3"], within=suite.NOTHING_MS)
     await probes.cluster.shape({})
-    await _settles_at(probes, "n2", before["n2"], within=suite.NOTHING_MS)
+    await _await_round_trip(probes, "n2", before["n2"], within=suite.NOTHING_MS)
 
 
-async def _settles_at(probes: Probes, name: str, expected_ms: float, within: float) -> None:
+async def _await_round_trip(probes: Probes, name: str, expected_ms: float, within: float) -> None:
     """Wait until the round-trip time is within `within` ms of `expected_ms`. Retrying allows for a busy
     machine."""
     deadline = asyncio.get_running_loop().time() + suite.PATIENCE_SECONDS
-    while abs((took := await _round_trip_ms(probes, name)) - expected_ms) > within:
+    while abs((took := await _measure_round_trip_ms(probes, name)) - expected_ms) > within:
         assert asyncio.get_running_loop().time() < deadline, f"{took:.3f} ms, not {expected_ms:.3f} ms"
 
 
-async def _round_trip_ms(probes: Probes, name: str) -> float:
+async def _measure_round_trip_ms(probes: Probes, name: str) -> float:
     """Return the 10th percentile of 50 round-trip times over n1's connection `name`."""
     times: list[float] = await probes.ask("n1", "time_exchanges", name, 50)
     return statistics.quantiles(times, n=10)[0]
@@ -220,7 +220,7 @@ async def a_shape_outlasts_the_processes(probes: Probes) -> None:
 async def a_shape_of_links_that_are_not_there_is_an_error_and_changes_nothing(probes: Probes) -> None:
     await probes.start()
     await probes.cluster.shape({("n1", "n2"): Shape(lost=1.0)})
-    await raises(InjectionError, probes.cluster.shape({("n1", "n9"): Shape(lost=1.0)}))
+    await assert_raises(InjectionError, probes.cluster.shape({("n1", "n9"): Shape(lost=1.0)}))
     await probes.assert_passing(set(ALL_LINKS) - {("n1", "n2")})
 
 
@@ -229,11 +229,11 @@ async def damaged_datagrams_are_thrown_away(probes: Probes) -> None:
     """Check that the receiver drops corrupted datagrams. A few survive, with a flipped bit in the source
     MAC."""
     await probes.start("n1", "n2")
-    before, long = await _wrong_checksums(probes, "n2"), "damaged " * 12
+    before, long = await _count_checksum_errors(probes, "n2"), "damaged " * 12
     await probes.cluster.shape({("n1", "n2"): Shape(corrupted=1.0)})
     await probes.ask("n1", "send", probes.cluster.address("n2"), long, DATAGRAMS)
     async with asyncio.timeout(suite.PATIENCE_SECONDS):
-        while await _wrong_checksums(probes, "n2") < before + DATAGRAMS // 4:
+        while await _count_checksum_errors(probes, "n2") < before + DATAGRAMS // 4:
             pass
     assert (await probes.ask("n2", "received")).get(long, 0) < DATAGRAMS // 2
     await probes.cluster.shape({})
@@ -243,10 +243,10 @@ async def damaged_datagrams_are_thrown_away(probes: Probes) -> None:
             pass
 
 
-async def _wrong_checksums(probes: Probes, node: str) -> int:
+async def _count_checksum_errors(probes: Probes, node: str) -> int:
     """Return how many datagrams the node's kernel has dropped because of a bad checksum."""
-    told = (await probes.cluster.run(node, ["cat", "/proc/net/snmp"])).check().stdout.decode()
-    names, counts = (line.split() for line in told.splitlines() if line.startswith("Udp:"))
+    snmp = (await probes.cluster.run(node, ["cat", "/proc/net/snmp"])).check().stdout.decode()
+    names, counts = (line.split() for line in snmp.splitlines() if line.startswith("Udp:"))
     return int(dict(zip(names, counts, strict=True))["InCsumErrors"])
 
 
@@ -277,15 +277,15 @@ async def a_slow_link_takes_as_long_as_it_must_one_way(probes: Probes) -> None:
     await probes.cluster.shape({("n1", "n2"): Shape(rate_kbit=1000.0)})
     clock = asyncio.get_running_loop()
 
-    async def seconds(end: str) -> float:
+    async def time_transfer(end: str) -> float:
         began = clock.time()
         assert await probes.ask("n1", "exchange", "s", "x" * 49_999 + end, suite.PATIENCE_SECONDS)
         return clock.time() - began
 
-    assert await seconds(".") > 0.3, "50 kB take 0.4 s, but for the last of them"
+    assert await time_transfer(".") > 0.3, "50 kB take 0.4 s, but for the last of them"
     await probes.cluster.shape({})
     async with asyncio.timeout(suite.PATIENCE_SECONDS):
-        while await seconds("!") > 0.2:
+        while await time_transfer("!") > 0.2:
             pass
 
 
@@ -314,10 +314,10 @@ async def a_reset_ends_the_streams_that_stand_and_no_others(probes: Probes) -> N
     assert await probes.ask("n1", "exchange", "n3", "goes on", suite.PATIENCE_SECONDS)
     assert await probes.dials("n1", "again", "n2")
     assert await probes.cluster.reset([("n2", "n3")]) == 0
-    await raises(InjectionError, probes.cluster.reset([("n1", "n9")]))
+    await assert_raises(InjectionError, probes.cluster.reset([("n1", "n9")]))
 
 
-async def _counts(probes: Probes, tag: str) -> dict[Link, int]:
+async def _count_arrivals(probes: Probes, tag: str) -> dict[Link, int]:
     """Send `DATAGRAMS` datagrams over each link, and return how many arrive on each."""
     for a, b in ALL_LINKS:
         await probes.ask(a, "send", probes.cluster.address(b), tag + a, DATAGRAMS)

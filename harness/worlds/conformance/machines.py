@@ -11,9 +11,9 @@ from splitbrain.harness.worlds.conformance.suite import (
     NODES,
     POWER_CUTS,
     Probes,
+    assert_raises,
     check,
     exchange,
-    raises,
 )
 
 # --- Power
@@ -64,7 +64,7 @@ async def a_trap_cuts_the_power_exactly_at_its_step(probes: Probes) -> None:
     await probes.start("n1")
     for step, left in kept.items():
         for _ in range(POWER_CUTS if step == "written" else 1):
-            left.add(await _left_by_a_trap(probes, step))
+            left.add(await _crash_during_sync(probes, step))
             if len(left) == 2:
                 break
     assert kept["synced"] == kept["sent"] == {"y"}, "it was safe"
@@ -72,7 +72,7 @@ async def a_trap_cuts_the_power_exactly_at_its_step(probes: Probes) -> None:
     assert all(record.expected for record in probes.cluster.exits)
 
 
-async def _left_by_a_trap(probes: Probes, step: CrashStep) -> str:
+async def _crash_during_sync(probes: Probes, step: CrashStep) -> str:
     """Append "y" and sync it with a crash point at `step`. Return what is left of the "y" after a restart."""
     sprung = asyncio.Event()
     await probes.ask("n1", "append", "x")
@@ -112,7 +112,7 @@ async def a_trap_silences_its_node_before_anybody_hears_it_end(probes: Probes) -
 @check("flush trap")
 async def a_trap_goes_when_it_is_cleared_and_with_its_process(probes: Probes) -> None:
     sprung: list[str] = []
-    await raises(InjectionError, probes.cluster.set_trap("n1", "written", "any"))
+    await assert_raises(InjectionError, probes.cluster.set_trap("n1", "written", "any"))
     await probes.start("n1", "n2")
     await probes.cluster.set_trap("n1", "synced", "any", lambda: sprung.append("cleared"))
     await probes.cluster.clear_traps("n1")
@@ -185,14 +185,14 @@ async def a_clock_that_drifts_is_further_off_the_longer_it_does(probes: Probes) 
     await probes.start("n1", "n2")
     for drift in (0.5, -0.5):
         await probes.cluster.set_clock("n1", Skew(drift=drift))
-        (began, before), (others_began, others_before) = await _clocks(probes)
+        (began, before), (others_began, others_before) = await _read_clocks(probes)
         await asyncio.sleep(suite.SILENCE_SECONDS)
-        (ended, after), (others_ended, others_after) = await _clocks(probes)
+        (ended, after), (others_ended, others_after) = await _read_clocks(probes)
         assert abs(after - before - (1 + drift) * (ended - began)) < 0.1 * suite.SILENCE_SECONDS
         assert abs(others_after - others_before - (others_ended - others_began)) < 0.1 * suite.SILENCE_SECONDS
 
 
-async def _clocks(probes: Probes) -> list[list[float]]:
+async def _read_clocks(probes: Probes) -> list[list[float]]:
     """Return the monotonic and the wall clock of n1 and of n2."""
     return [await probes.ask(node, "clocks") for node in ("n1", "n2")]
 
@@ -204,7 +204,7 @@ async def a_strobe_has_a_clock_jump_there_and_back(probes: Probes) -> None:
     seen: set[int] = set()
     async with asyncio.timeout(suite.PATIENCE_SECONDS):
         while seen != {0, 1}:
-            (_, wall), (_, true) = await _clocks(probes)
+            (_, wall), (_, true) = await _read_clocks(probes)
             seen.add(round((wall - true) / 100.0))
             await asyncio.sleep(0.003)
 
@@ -216,8 +216,8 @@ async def a_clock_is_read_as_the_node_has_it(probes: Probes) -> None:
     assert await cluster.read_clock("n2") is None
     for offset in (-100.0, 100.0, 0.0):
         await cluster.set_clock("n1", Skew(offset))
-        told = await cluster.read_clock("n1")
-        assert told is not None and abs(told - offset) < suite.SILENCE_SECONDS
+        reading = await cluster.read_clock("n1")
+        assert reading is not None and abs(reading - offset) < suite.SILENCE_SECONDS
 
 
 # --- Disks
@@ -284,12 +284,12 @@ async def rot_changes_what_is_safe_on_the_disk_and_says_what(probes: Probes) -> 
     text = "0123456789" * 10
     await probes.ask("n1", "append", text)
     assert await probes.ask("n1", "sync") is None
-    said = await probes.cluster.rot("n1", "any")
-    assert said
+    description = await probes.cluster.rot("n1", "any")
+    assert description
     await probes.cluster.kill("n1")
     await probes.start("n1")
     left = await probes.ask("n1", "read")
-    assert left != text, f"it says {said}, and nothing has changed"
+    assert left != text, f"it says {description}, and nothing has changed"
     assert len(left) == len(text)
 
 
@@ -300,13 +300,13 @@ async def a_misdirected_sector_is_found_elsewhere_and_not_in_its_place(probes: P
     text = "".join(f"{number:08}" for number in range(2048))
     await probes.ask("n1", "append", text)
     assert await probes.ask("n1", "sync") is None
-    said = await probes.cluster.misdirect("n1", "any")
-    assert said
+    description = await probes.cluster.misdirect("n1", "any")
+    assert description
     await probes.cluster.kill("n1")
     await probes.start("n1")
     left = await probes.ask("n1", "read")
     assert len(left) == len(text)
-    assert left.count("\0") >= 512, f"it says {said}, and nothing is missing"
+    assert left.count("\0") >= 512, f"it says {description}, and nothing is missing"
     there = [left[at : at + 8] for at in range(0, len(left), 8)]
     moved = [at for at, number in enumerate(there) if "\0" not in number and int(number) != at]
-    assert len(moved) >= 64, f"it says {said}, and nothing is elsewhere"
+    assert len(moved) >= 64, f"it says {description}, and nothing is elsewhere"

@@ -7,10 +7,10 @@ from collections.abc import Awaitable, Callable
 
 from splitbrain.harness.worlds import (
     CAPABILITIES,
-    PLENTY,
+    NO_LIMITS,
     Exit,
     InjectionError,
-    Scarcity,
+    ResourceLimits,
     SetupError,
     Shape,
     Skew,
@@ -21,11 +21,11 @@ from splitbrain.harness.worlds.conformance.suite import (
     NODES,
     PROBE_PORT,
     Probes,
+    assert_closed,
+    assert_raises,
     check,
     discard,
-    ends,
     exchange,
-    raises,
 )
 
 # --- Processes
@@ -55,7 +55,7 @@ async def files_that_are_written_to_a_node_can_be_read_from_it(probes: Probes) -
     await cluster.write("n1", "conf/settings", b"one")
     await cluster.write("n1", "conf/settings", b"another")
     assert await cluster.read("n1", "conf/settings") == b"another"
-    await raises(FileNotFoundError, cluster.read("n2", "conf/settings"))
+    await assert_raises(FileNotFoundError, cluster.read("n2", "conf/settings"))
 
 
 @check("commands")
@@ -75,16 +75,16 @@ async def a_program_runs_as_the_user_that_was_named_and_owns_its_home(probes: Pr
     completed = await cluster.run("n1", ["sh", "-c", script], user="nobody")
     assert completed.stdout.split() == [b"nobody"] * 3, completed
     assert (await cluster.run("n1", ["id", "-u"])).stdout == b"0\n"
-    await raises(SetupError, cluster.run("n1", ["true"], user="no such user"))
+    await assert_raises(SetupError, cluster.run("n1", ["true"], user="no such user"))
 
 
 @check("commands")
 async def a_program_that_goes_into_the_background_is_told_as_such(probes: Probes) -> None:
-    told: asyncio.Queue[Exit] = asyncio.Queue()
-    probes.cluster.on_exit(told.put_nowait)
+    exits: asyncio.Queue[Exit] = asyncio.Queue()
+    probes.cluster.on_exit(exits.put_nowait)
     await probes.cluster.start("n1", ["sh", "-c", "sleep 1000 & exit 0"], {})
     async with asyncio.timeout(suite.PATIENCE_SECONDS):
-        record = await told.get()
+        record = await exits.get()
     assert "running in the background" in record.status
 
 
@@ -92,13 +92,13 @@ async def a_program_that_goes_into_the_background_is_told_as_such(probes: Probes
 async def a_node_runs_one_process(probes: Probes) -> None:
     await probes.start("n1")
     pid = await probes.ask("n1", "pid")
-    await raises(SetupError, probes.start("n1"))
+    await assert_raises(SetupError, probes.start("n1"))
     assert await probes.ask("n1", "pid") == pid
 
 
 @check()
 async def a_program_that_does_not_exist_is_an_error(probes: Probes) -> None:
-    await raises(SetupError, probes.cluster.start("n1", ["/no/such/program"], {}))
+    await assert_raises(SetupError, probes.cluster.start("n1", ["/no/such/program"], {}))
     assert not probes.cluster.running("n1")
     await probes.start("n1")
 
@@ -125,13 +125,13 @@ async def stop_kills_what_does_not_end_itself(probes: Probes) -> None:
 
 @check()
 async def an_end_that_nobody_asked_for_is_reported_at_once(probes: Probes) -> None:
-    told: asyncio.Queue[Exit] = asyncio.Queue()
-    probes.cluster.on_exit(told.put_nowait)
+    exits: asyncio.Queue[Exit] = asyncio.Queue()
+    probes.cluster.on_exit(exits.put_nowait)
     await probes.start("n1", "n2")
-    await raises(ConnectionResetError, probes.ask("n1", "exit", 3))
-    await raises(ConnectionResetError, probes.ask("n2", "abort"))
+    await assert_raises(ConnectionResetError, probes.ask("n1", "exit", 3))
+    await assert_raises(ConnectionResetError, probes.ask("n2", "abort"))
     async with asyncio.timeout(suite.PATIENCE_SECONDS):
-        records = [await told.get(), await told.get()]
+        records = [await exits.get(), await exits.get()]
     assert {(record.node, record.status) for record in records} == {
         ("n1", "exit status 3"),
         ("n2", "killed by SIGABRT"),
@@ -156,8 +156,10 @@ async def a_command_runs_on_the_node_to_its_end(probes: Probes) -> None:
 
 @check("commands")
 async def a_command_that_does_not_end_is_killed(probes: Probes) -> None:
-    await raises(TimeoutError, probes.cluster.run("n1", ["sleep", "1000"], timeout=suite.SILENCE_SECONDS))
-    await raises(SetupError, probes.cluster.run("n1", ["/no/such/program"]))
+    await assert_raises(
+        TimeoutError, probes.cluster.run("n1", ["sleep", "1000"], timeout=suite.SILENCE_SECONDS)
+    )
+    await assert_raises(SetupError, probes.cluster.run("n1", ["/no/such/program"]))
 
 
 @check()
@@ -166,7 +168,7 @@ async def closing_ends_everything_and_may_be_repeated(probes: Probes) -> None:
     async with probes.stream("n1") as (reader, writer):
         await exchange(reader, writer, "say", "last words")
         await probes.cluster.close()
-        await ends(reader)
+        await assert_closed(reader)
     assert not probes.cluster.running("n1")
     await probes.cluster.close()
     assert probes.cluster.log("n1").read_text() == "probe serves\nlast words\n"
@@ -179,7 +181,7 @@ async def closing_ends_what_processes_left_running(probes: Probes) -> None:
     await probes.ask("n1", "pid", port=DAEMON_PORT)
     async with probes.stream("n1", DAEMON_PORT) as (reader, _):
         await probes.cluster.close()
-        await ends(reader)
+        await assert_closed(reader)
 
 
 @check()
@@ -204,9 +206,9 @@ async def a_world_does_what_it_says_and_refuses_the_rest(probes: Probes) -> None
         "bandwidth": lambda: cluster.shape({("n1", "n2"): Shape(rate_kbit=1000.0)}),
         "protocols": lambda: cluster.shape({("n1", "n2"): Shape(lost=0.5, protocol="udp")}),
         "resets": lambda: discard(cluster.reset([("n1", "n2")])),
-        "little processor": lambda: cluster.starve("n1", Scarcity(processor=0.5)),
-        "little memory": lambda: cluster.starve("n1", Scarcity(memory_mb=1.0)),
-        "few descriptors": lambda: cluster.starve("n1", Scarcity(descriptors=1)),
+        "little processor": lambda: cluster.starve("n1", ResourceLimits(processor=0.5)),
+        "little memory": lambda: cluster.starve("n1", ResourceLimits(memory_mb=1.0)),
+        "few descriptors": lambda: cluster.starve("n1", ResourceLimits(descriptors=1)),
         "clock offset": lambda: cluster.set_clock("n1", Skew(1.0)),
         "clock drift": lambda: cluster.set_clock("n1", Skew(drift=0.1)),
         "clock strobe": lambda: cluster.set_clock("n1", Skew(strobe=1.0, period=1.0)),
@@ -221,7 +223,7 @@ async def a_world_does_what_it_says_and_refuses_the_rest(probes: Probes) -> None
     }
     assert attempts.keys() == CAPABILITIES.keys()
     for capability in CAPABILITIES.keys() - cluster.capabilities:
-        await raises((SetupError, InjectionError), attempts[capability]())
+        await assert_raises((SetupError, InjectionError), attempts[capability]())
 
 
 # --- Kill
@@ -251,14 +253,14 @@ async def kill_reaches_daemons_that_ignore_every_signal_they_can(probes: Probes)
 async def kill_catches_up_with_processes_that_keep_forking(probes: Probes) -> None:
     await probes.start("n1")
     await probes.ask("n1", "run_away")
-    await _hops_more_than(probes, 10)
+    await _await_more_forks(probes, 10)
     await probes.cluster.kill("n1")
-    hops = await _hops(probes)
+    forks = await _count_forks(probes)
     await asyncio.sleep(suite.SILENCE_SECONDS)
-    assert await _hops(probes) == hops
+    assert await _count_forks(probes) == forks
 
 
-async def _hops(probes: Probes) -> int:
+async def _count_forks(probes: Probes) -> int:
     """Return how many times the runaway process on n1 has forked so far."""
     try:
         return len(await probes.cluster.read("n1", "data/hops"))
@@ -266,9 +268,9 @@ async def _hops(probes: Probes) -> int:
         return 0
 
 
-async def _hops_more_than(probes: Probes, hops: int) -> None:
+async def _await_more_forks(probes: Probes, forks: int) -> None:
     deadline = asyncio.get_running_loop().time() + suite.PATIENCE_SECONDS
-    while await _hops(probes) <= hops:
+    while await _count_forks(probes) <= forks:
         assert asyncio.get_running_loop().time() < deadline, "it did not run away"
 
 
@@ -295,7 +297,7 @@ async def killing_a_node_where_nothing_runs_does_nothing(probes: Probes) -> None
 async def a_paused_node_is_silent_and_answers_when_resumed(probes: Probes) -> None:
     await probes.start()
     async with probes.stream("n1") as stream:
-        await _is_paused_and_resumed(probes, stream)
+        await _assert_pause_and_resume(probes, stream)
     assert probes.cluster.exits == []
 
 
@@ -305,10 +307,10 @@ async def pause_and_resume_reach_daemons(probes: Probes) -> None:
     await probes.ask("n1", "daemon")
     await probes.ask("n1", "pid", port=DAEMON_PORT)
     async with probes.stream("n1", DAEMON_PORT) as stream:
-        await _is_paused_and_resumed(probes, stream)
+        await _assert_pause_and_resume(probes, stream)
 
 
-async def _is_paused_and_resumed(
+async def _assert_pause_and_resume(
     probes: Probes, stream: tuple[asyncio.StreamReader, asyncio.StreamWriter]
 ) -> None:
     await probes.cluster.pause("n1")
@@ -326,13 +328,13 @@ async def _is_paused_and_resumed(
 async def pause_holds_processes_that_keep_forking(probes: Probes) -> None:
     await probes.start("n1")
     await probes.ask("n1", "run_away")
-    await _hops_more_than(probes, 10)
+    await _await_more_forks(probes, 10)
     await probes.cluster.pause("n1")
-    hops = await _hops(probes)
+    forks = await _count_forks(probes)
     await asyncio.sleep(suite.SILENCE_SECONDS)
-    assert await _hops(probes) == hops
+    assert await _count_forks(probes) == forks
     await probes.cluster.resume("n1")
-    await _hops_more_than(probes, hops)
+    await _await_more_forks(probes, forks)
 
 
 @check("pause")
@@ -347,7 +349,7 @@ async def a_paused_node_can_be_paused_again_and_killed(probes: Probes) -> None:
 
 @check("pause")
 async def pausing_a_node_where_nothing_runs_is_an_error(probes: Probes) -> None:
-    await raises(InjectionError, probes.cluster.pause("n1"))
+    await assert_raises(InjectionError, probes.cluster.pause("n1"))
     await probes.cluster.resume("n1")
 
 
@@ -359,10 +361,10 @@ async def who_may_have_no_more_is_refused_it_until_there_is_plenty(probes: Probe
     await probes.start("n1")
     async with probes.stream("n1") as stream:
         assert await exchange(*stream, "allocate", 200)
-        await probes.cluster.starve("n1", Scarcity(memory_mb=100.0, descriptors=0))
+        await probes.cluster.starve("n1", ResourceLimits(memory_mb=100.0, descriptors=0))
         assert await exchange(*stream, "append", "kept") == "EMFILE"
         assert not await exchange(*stream, "allocate", 200)
-        await probes.cluster.starve("n1", PLENTY)
+        await probes.cluster.starve("n1", NO_LIMITS)
         assert await exchange(*stream, "append", "kept") is None
         assert await exchange(*stream, "allocate", 200)
 
@@ -370,11 +372,11 @@ async def who_may_have_no_more_is_refused_it_until_there_is_plenty(probes: Probe
 @check("little processor", "pause")
 async def who_has_little_of_the_processor_is_stopped_again_and_again(probes: Probes) -> None:
     await probes.start()
-    await probes.cluster.starve("n1", Scarcity(processor=0.5))
-    await _is_stopped_again_and_again(probes)
+    await probes.cluster.starve("n1", ResourceLimits(processor=0.5))
+    await _await_throttling(probes)
     async with probes.stream("n1") as stream:
-        await _is_paused_and_resumed(probes, stream)
-    await probes.cluster.starve("n1", PLENTY)
+        await _assert_pause_and_resume(probes, stream)
+    await probes.cluster.starve("n1", NO_LIMITS)
     before = await probes.ask("n1", "continuations")
     await asyncio.sleep(suite.SILENCE_SECONDS)
     assert await probes.ask("n1", "continuations") == before
@@ -386,11 +388,11 @@ async def who_starts_after_a_kill_in_a_pause_can_have_little_of_the_processor(pr
     await probes.cluster.pause("n1")
     await probes.cluster.kill("n1")
     await probes.start("n1")
-    await probes.cluster.starve("n1", Scarcity(processor=0.5))
-    await _is_stopped_again_and_again(probes)
+    await probes.cluster.starve("n1", ResourceLimits(processor=0.5))
+    await _await_throttling(probes)
 
 
-async def _is_stopped_again_and_again(probes: Probes) -> None:
+async def _await_throttling(probes: Probes) -> None:
     async with asyncio.timeout(suite.PATIENCE_SECONDS):
         while await probes.ask("n1", "continuations") < 5:
             pass

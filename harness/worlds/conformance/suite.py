@@ -229,7 +229,7 @@ CHECKS: list[Check] = []
 def checks_of(world: World, besides: Set[str] = frozenset()) -> list[Check]:
     """Return the checks that apply to the world. One of them tests that it refuses unsupported faults.
 
-    `besides` adds capabilities to `world.capabilities`. For a `worlds.Varied`, pass `world.besides()`.
+    `besides` adds capabilities to `world.capabilities`. For a `worlds.HostDependent`, pass `world.besides()`.
     """
     return [one for one in CHECKS if one.needs <= world.capabilities | besides]
 
@@ -324,16 +324,16 @@ class Probes:
             others = [self.cluster.address(b) for b in nodes if a != b]
             await asyncio.gather(*(self.ask(a, "send", address, tag + a, 5) for address in others))
 
-        async def arrived() -> set[Link]:
+        async def find_arrivals() -> set[Link]:
             counts = await asyncio.gather(*(self.ask(node, "received") for node in nodes))
             received = dict(zip(nodes, counts, strict=True))
             return {(a, b) for a in nodes for b in nodes if received[b].get(tag + a)}
 
         deadline = asyncio.get_running_loop().time() + PATIENCE_SECONDS
-        while not await arrived() >= set(at_least) and asyncio.get_running_loop().time() < deadline:
+        while not await find_arrivals() >= set(at_least) and asyncio.get_running_loop().time() < deadline:
             pass
         await asyncio.sleep(SILENCE_SECONDS)
-        return await arrived()
+        return await find_arrivals()
 
     async def assert_passing(self, links: Collection[Link]) -> None:
         """Assert that datagrams arrive on these links and on no other."""
@@ -353,7 +353,7 @@ async def discard(attempt: Awaitable[Any]) -> None:
     await attempt
 
 
-async def raises(
+async def assert_raises(
     kind: type[BaseException] | tuple[type[BaseException], ...], attempt: Awaitable[Any]
 ) -> None:
     try:
@@ -363,7 +363,7 @@ async def raises(
     raise AssertionError(f"no {kind} was raised")
 
 
-async def ends(reader: asyncio.StreamReader) -> None:
+async def assert_closed(reader: asyncio.StreamReader) -> None:
     async with asyncio.timeout(PATIENCE_SECONDS):
         try:
             assert await reader.read() == b""

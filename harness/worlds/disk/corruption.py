@@ -30,7 +30,7 @@ def rot(path: str, size: int) -> str | None:
     with open(path, "r+b") as file:
         file.seek(at)
         (byte,) = file.read(1)
-        _put(file.fileno(), at, bytes([byte ^ 1 << random.randrange(8)]))
+        _write_durably(file.fileno(), at, bytes([byte ^ 1 << random.randrange(8)]))
     return f"byte {at} of {path}"
 
 
@@ -43,17 +43,17 @@ def misdirect(path: str, size: int) -> str | None:
     source, target = (SECTOR_BYTES * number for number in random.sample(range(sectors), 2))
     with open(path, "r+b") as file:
         file.seek(source)
-        _put(file.fileno(), target, file.read(SECTOR_BYTES))
-        _put(file.fileno(), source, bytes(SECTOR_BYTES))
+        _write_durably(file.fileno(), target, file.read(SECTOR_BYTES))
+        _write_durably(file.fileno(), source, bytes(SECTOR_BYTES))
     return f"the sector of byte {source} of {path} is at byte {target}"
 
 
-def _put(file: int, at: int, data: bytes) -> None:
+def _write_durably(file: int, at: int, data: bytes) -> None:
     os.pwrite(file, data, at)
     os.fsync(file)
 
 
-def _written(path: str) -> int:
+def _data_length(path: str) -> int:
     """Return the length of the file's data, without trailing zeros. The scan stops at the first all-zero
     block.
 
@@ -70,14 +70,14 @@ def _written(path: str) -> int:
 
 
 def main() -> None:
-    kind, folder, *patterns = sys.argv[1:]
-    os.chdir(folder)
+    kind, directory, *patterns = sys.argv[1:]
+    os.chdir(directory)
     files = {
         path for pattern in patterns for path in glob.glob(pattern, recursive=True) if os.path.isfile(path)
     }
     damage = {"rot": rot, "misdirect": misdirect}[kind]
     for path in random.sample(sorted(files), len(files)):
-        done = damage(path, _written(path))
+        done = damage(path, _data_length(path))
         if done is not None:
             sys.stdout.write(done)
             return

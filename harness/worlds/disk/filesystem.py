@@ -1,8 +1,8 @@
 """A pass-through FUSE file system that records how to undo each unsynced change (`unsynced`).
 
 The backing directory is the working directory of the serving thread, and all paths are relative to it. A file
-whose removal is not yet durable is kept in the sibling directory `GRAVES`, so that a power cut can restore
-it.
+whose removal is not yet durable is kept in the sibling directory `REMOVED_DIRECTORY`, so that a power cut can
+restore it.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from random import Random
 
 from splitbrain.harness.worlds.disk import fuse
 from splitbrain.harness.worlds.disk.fuse import Request
-from splitbrain.harness.worlds.disk.unsynced import Content, Names
+from splitbrain.harness.worlds.disk.unsynced import DirectoryJournal, UnsyncedWrites
 
-GRAVES = "unsynced"
+REMOVED_DIRECTORY = "unsynced"
 
 _SETATTR = struct.Struct("<I12xQ8xQQ8xII4xI4xII4x")
 _MAKE = struct.Struct("<I")
@@ -39,18 +39,18 @@ _ALLOCATE = struct.Struct("<8xQQI4x")
 class _File:
     """A file or directory that the kernel has looked up."""
 
-    __slots__ = ("content", "graves", "handle", "last", "names", "number", "opened")
+    __slots__ = ("content", "handle", "hidden_links", "last", "names", "number", "opened")
 
     def __init__(self, number: int) -> None:
         self.number = number
         self.names: list[tuple[_File, str]] = []
         """The file's links, as (directory, name). Empty for the root, and for a file that is durably
         deleted."""
-        self.graves = 0
+        self.hidden_links = 0
         """How many of `names` are hidden links, which exist only so that a removal can be undone."""
         self.handle = -1
         self.opened = 0
-        self.content = Content()
+        self.content = UnsyncedWrites()
         self.last = 0
         """The number of the last directory operation that affected this file, or an entry of this
         directory."""
@@ -62,21 +62,21 @@ class _File:
             return "."
         if not self.names:
             raise OSError(errno.ESTALE, "it has no name any more")
-        folder, name = self.names[0]
-        return f"{folder.path()}/{name}"
+        directory, name = self.names[0]
+        return f"{directory.path()}/{name}"
 
     def status(self) -> os.stat_result:
         return os.fstat(self.handle) if self.handle >= 0 else os.lstat(self.path())
 
     def attributes(self) -> bytes:
-        return fuse.attributes(self.status(), self.graves)
+        return fuse.encode_attributes(self.status(), self.hidden_links)
 
 
-class Folder:
+class FileSystem:
     """The handlers of FUSE requests for one backing directory. Use it only on the serving thread."""
 
     def __init__(self) -> None:
-        self._names = Names()
+        self._names = DirectoryJournal()
         self._files: dict[int, _File] = {}
         """The known files, by FUSE node id."""
         self._known: dict[int, _File] = {}
@@ -84,28 +84,28 @@ class Folder:
         self._numbers = fuse.ROOT
         self._listings: dict[int, list[tuple[str, int, int]]] = {}
         """The entries of each open directory, by handle."""
-        self._forget()
-        self.answers: fuse.Answers = {
+        self._forget_nodes()
+        self.handlers: fuse.Handlers = {
             fuse.LOOKUP: self._look_up,
-            fuse.GETATTR: lambda request: self._file(request.node).attributes(),
+            fuse.GETATTR: lambda request: self._get_file(request.node).attributes(),
             fuse.SETATTR: self._set_attributes,
-            fuse.READLINK: lambda request: os.fsencode(os.readlink(self._file(request.node).path())),
-            fuse.SYMLINK: self._make_link_to_name,
+            fuse.READLINK: lambda request: os.fsencode(os.readlink(self._get_file(request.node).path())),
+            fuse.SYMLINK: self._make_symlink,
             fuse.MKNOD: self._make_node,
-            fuse.MKDIR: self._make_folder,
+            fuse.MKDIR: self._make_directory,
             fuse.UNLINK: self._remove,
-            fuse.RMDIR: self._remove_folder,
+            fuse.RMDIR: self._remove_directory,
             fuse.RENAME: self._rename,
-            fuse.RENAME2: self._rename_unless,
+            fuse.RENAME2: self._rename_with_flags,
             fuse.LINK: self._link,
             fuse.OPEN: self._open,
             fuse.READ: self._read,
             fuse.WRITE: self.write,
             fuse.RELEASE: self._release,
             fuse.FSYNC: self._sync,
-            fuse.OPENDIR: self._open_folder,
-            fuse.READDIR: self._read_folder,
-            fuse.RELEASEDIR: self._release_folder,
+            fuse.OPENDIR: self._open_directory,
+            fuse.READDIR: self._read_directory,
+            fuse.RELEASEDIR: self._release_directory,
             fuse.FSYNCDIR: self._sync,
             fuse.CREATE: self._create,
             fuse.FALLOCATE: self._allocate,
@@ -126,10 +126,10 @@ class Folder:
         some = random.random() < 0.5
         for file in self._files.values():
             if file.content and file.names:
-                with self._opened(file) as handle:
+                with self._backing_file(file) as handle:
                     file.content.lose(handle, random, some)
         self._names.lose(random, some)
-        self._forget()
+        self._forget_nodes()
 
     def settle(self) -> None:
         """Make all changes durable and forget all inodes, so that other programs may modify the directory.
@@ -137,162 +137,165 @@ class Folder:
         No file may be open.
         """
         self._names.sync(self._names.number)
-        self._forget()
+        self._forget_nodes()
 
     def sync(self, node: int, until: float) -> None:
         """Make durable the file's writes up to the time `until`, and the directory operations that affected
         it."""
-        file = self._file(node)
+        file = self._get_file(node)
         file.content.sync(until)
         self._names.sync(file.last)
 
     def drop(self, node: int) -> None:
         """Mark the file's unsynced writes as lost, after a failed fsync."""
-        self._file(node).content.drop()
+        self._get_file(node).content.drop()
 
-    def _file(self, node: int) -> _File:
+    def _get_file(self, node: int) -> _File:
         try:
             return self._files[node]
         except KeyError:
             raise OSError(errno.ESTALE, "it is gone for good") from None
 
-    def _forget(self) -> None:
+    def _forget_nodes(self) -> None:
         """Invalidate all FUSE node ids except the root's."""
         self._files = {fuse.ROOT: _File(fuse.ROOT)}
         self._known.clear()
 
     # --- Names
 
-    def _name(self, request: Request, start: int = 0) -> tuple[_File, str, str]:
+    def _parse_entry(self, request: Request, start: int = 0) -> tuple[_File, str, str]:
         """Return the directory, name and path of the entry that the request refers to."""
-        folder = self._file(request.node)
-        name = _text(request.body, start)
-        return folder, name, f"{folder.path()}/{name}"
+        directory = self._get_file(request.node)
+        name = _decode_name(request.body, start)
+        return directory, name, f"{directory.path()}/{name}"
 
-    def _named(self, folder: _File, name: str) -> tuple[_File, bytes]:
+    def _find_entry(self, directory: _File, name: str) -> tuple[_File, bytes]:
         """Look up `name` in the directory, and return the file and its encoded FUSE entry."""
-        status = os.lstat(f"{folder.path()}/{name}")
+        status = os.lstat(f"{directory.path()}/{name}")
         file = self._known.get(status.st_ino)
         if file is None:
             self._numbers += 1
             file = self._files[self._numbers] = self._known[status.st_ino] = _File(self._numbers)
-        if file.names[:1] != [(folder, name)]:
+        if file.names[:1] != [(directory, name)]:
             with suppress(ValueError):
-                file.names.remove((folder, name))
-            file.names.insert(0, (folder, name))
-        return file, fuse.entry(file.number, status, file.graves)
+                file.names.remove((directory, name))
+            file.names.insert(0, (directory, name))
+        return file, fuse.encode_entry(file.number, status, file.hidden_links)
 
     def _look_up(self, request: Request) -> bytes:
-        folder, name, _ = self._name(request)
-        return self._named(folder, name)[1]
+        directory, name, _ = self._parse_entry(request)
+        return self._find_entry(directory, name)[1]
 
-    def _made(self, request: Request, folder: _File, name: str, path: str) -> tuple[_File, bytes]:
+    def _record_creation(
+        self, request: Request, directory: _File, name: str, path: str
+    ) -> tuple[_File, bytes]:
         """Set the owner of a new entry and record how to undo its creation. Return the file and its FUSE
         entry."""
         if (request.uid, request.gid) != (os.geteuid(), os.getegid()):
             os.lchown(path, request.uid, request.gid)
         remove = os.rmdir if stat.S_ISDIR(os.lstat(path).st_mode) else os.unlink
-        file, entry = self._named(folder, name)
-        self._happened(lambda: remove(path), folder, file)
+        file, entry = self._find_entry(directory, name)
+        self._record_operation(lambda: remove(path), directory, file)
         return file, entry
 
-    def _happened(
-        self, undo: Callable[[], object], *files: _File, bury: Callable[[], object] | None = None
+    def _record_operation(
+        self, undo: Callable[[], object], *files: _File, commit: Callable[[], object] | None = None
     ) -> None:
-        number = self._names.add(undo, bury)
+        number = self._names.add(undo, commit)
         for file in files:
             file.last = number
 
-    def _make_link_to_name(self, request: Request) -> bytes:
-        folder, name, path = self._name(request)
-        os.symlink(_text(request.body, len(os.fsencode(name)) + 1), path)
-        return self._made(request, folder, name, path)[1]
+    def _make_symlink(self, request: Request) -> bytes:
+        directory, name, path = self._parse_entry(request)
+        os.symlink(_decode_name(request.body, len(os.fsencode(name)) + 1), path)
+        return self._record_creation(request, directory, name, path)[1]
 
     def _make_node(self, request: Request) -> bytes:
-        folder, name, path = self._name(request, 16)
+        directory, name, path = self._parse_entry(request, 16)
         os.mknod(path, *_MAKE.unpack_from(request.body))
-        return self._made(request, folder, name, path)[1]
+        return self._record_creation(request, directory, name, path)[1]
 
-    def _make_folder(self, request: Request) -> bytes:
-        folder, name, path = self._name(request, 8)
+    def _make_directory(self, request: Request) -> bytes:
+        directory, name, path = self._parse_entry(request, 8)
         os.mkdir(path, *_MAKE.unpack_from(request.body))
-        return self._made(request, folder, name, path)[1]
+        return self._record_creation(request, directory, name, path)[1]
 
     def _link(self, request: Request) -> bytes:
-        folder, name, path = self._name(request, _LINK.size)
+        directory, name, path = self._parse_entry(request, _LINK.size)
         (number,) = _LINK.unpack_from(request.body)
-        os.link(self._file(number).path(), path, follow_symlinks=False)
-        file, entry = self._named(folder, name)
-        self._happened(lambda: os.unlink(path), folder, file)
+        os.link(self._get_file(number).path(), path, follow_symlinks=False)
+        file, entry = self._find_entry(directory, name)
+        self._record_operation(lambda: os.unlink(path), directory, file)
         return entry
 
     def _remove(self, request: Request) -> bytes:
-        folder, name, path = self._name(request)
-        undo, bury = self._lay_aside(folder, name, path)
-        self._happened(undo, folder, bury=bury)
+        directory, name, path = self._parse_entry(request)
+        undo, commit = self._hide_link(directory, name, path)
+        self._record_operation(undo, directory, commit=commit)
         return b""
 
-    def _lay_aside(
-        self, folder: _File, name: str, path: str
+    def _hide_link(
+        self, directory: _File, name: str, path: str
     ) -> tuple[Callable[[], object], Callable[[], object]]:
-        """Move a link to `GRAVES`. Return one function that restores it, and one that deletes it for good."""
-        file, _ = self._named(folder, name)
+        """Move a link to `REMOVED_DIRECTORY`. Return one function that restores it, and one that deletes it
+        for good."""
+        file, _ = self._find_entry(directory, name)
         inode = os.lstat(path).st_ino
         with suppress(FileExistsError):
-            os.mkdir(f"../{GRAVES}")
-        grave = f"../{GRAVES}/{self._names.number + 1}"
-        os.rename(path, grave)
-        resting = (self._files[fuse.ROOT], grave)
-        file.names.remove((folder, name))
-        file.names.append(resting)
-        file.graves += 1
+            os.mkdir(f"../{REMOVED_DIRECTORY}")
+        hidden_path = f"../{REMOVED_DIRECTORY}/{self._names.number + 1}"
+        os.rename(path, hidden_path)
+        hidden_link = (self._files[fuse.ROOT], hidden_path)
+        file.names.remove((directory, name))
+        file.names.append(hidden_link)
+        file.hidden_links += 1
 
-        def bury() -> None:
-            os.unlink(grave)
-            file.names.remove(resting)
-            file.graves -= 1
+        def commit() -> None:
+            os.unlink(hidden_path)
+            file.names.remove(hidden_link)
+            file.hidden_links -= 1
             if not file.names:
                 del self._known[inode]  # another file may get this number
-                self._end(file)
+                self._forget_if_unused(file)
 
-        return lambda: os.rename(grave, path), bury
+        return lambda: os.rename(hidden_path, path), commit
 
-    def _remove_folder(self, request: Request) -> bytes:
-        folder, _, path = self._name(request)
-        self._happened(self._empty(path), folder)
+    def _remove_directory(self, request: Request) -> bytes:
+        directory, _, path = self._parse_entry(request)
+        self._record_operation(self._rmdir_undoably(path), directory)
         return b""
 
-    def _empty(self, path: str) -> Callable[[], object]:
+    def _rmdir_undoably(self, path: str) -> Callable[[], object]:
         """Remove an empty directory, and return a function that recreates it."""
         status = os.lstat(path)
         os.rmdir(path)
-        if (folder := self._known.pop(status.st_ino, None)) is not None:  # another one may get this number
-            folder.names.clear()
-            self._end(folder)
+        if (directory := self._known.pop(status.st_ino, None)) is not None:  # another one may get this number
+            directory.names.clear()
+            self._forget_if_unused(directory)
 
-        def bring_back() -> None:
+        def recreate() -> None:
             os.mkdir(path)
             if (status.st_uid, status.st_gid) != (os.geteuid(), os.getegid()):
                 os.chown(path, status.st_uid, status.st_gid)
             os.chmod(path, stat.S_IMODE(status.st_mode))
 
-        return bring_back
+        return recreate
 
     def _rename(self, request: Request, start: int = _RENAME.size) -> bytes:
-        folder, name, path = self._name(request, start)
-        target = self._file(_RENAME.unpack_from(request.body)[0])
-        new = _text(request.body, start + len(os.fsencode(name)) + 1)
+        directory, name, path = self._parse_entry(request, start)
+        target = self._get_file(_RENAME.unpack_from(request.body)[0])
+        new = _decode_name(request.body, start + len(os.fsencode(name)) + 1)
         there = f"{target.path()}/{new}"
-        moved, _ = self._named(folder, name)
+        moved, _ = self._find_entry(directory, name)
         back: Callable[[], object] | None = None
-        bury = None
+        commit = None
         with suppress(FileNotFoundError):
             if stat.S_ISDIR(os.lstat(there).st_mode):
-                back = self._empty(there)
+                back = self._rmdir_undoably(there)
             else:
-                back, bury = self._lay_aside(target, new, there)
+                back, commit = self._hide_link(target, new, there)
         os.rename(path, there)
-        moved.names.remove((folder, name))
+        moved.names.remove((directory, name))
         moved.names.insert(0, (target, new))
 
         def undo() -> None:
@@ -300,10 +303,10 @@ class Folder:
             if back is not None:
                 back()
 
-        self._happened(undo, folder, target, moved, bury=bury)
+        self._record_operation(undo, directory, target, moved, commit=commit)
         return b""
 
-    def _rename_unless(self, request: Request) -> bytes:
+    def _rename_with_flags(self, request: Request) -> bytes:
         if _RENAME2.unpack_from(request.body)[1]:
             raise OSError(errno.EINVAL, "exchanging names, or only if there is none")
         return self._rename(request, _RENAME2.size)
@@ -311,7 +314,7 @@ class Folder:
     # --- Files
 
     @contextmanager
-    def _opened(self, file: _File) -> Iterator[int]:
+    def _backing_file(self, file: _File) -> Iterator[int]:
         """Yield a descriptor of the backing file. It is closed afterwards, unless the kernel has the file
         open."""
         if file.handle < 0:
@@ -324,42 +327,42 @@ class Folder:
                 file.handle = -1
 
     def _open(self, request: Request) -> bytes:
-        file = self._file(request.node)
-        with self._opened(file):
+        file = self._get_file(request.node)
+        with self._backing_file(file):
             file.opened += 1
         return _OPENED.pack(file.number, 0, 0)
 
     def _create(self, request: Request) -> bytes:
-        folder, name, path = self._name(request, 16)
+        directory, name, path = self._parse_entry(request, 16)
         (mode,) = _CREATE.unpack_from(request.body)
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode))
-        file, entry = self._made(request, folder, name, path)
+        file, entry = self._record_creation(request, directory, name, path)
         return entry + self._open(request._replace(node=file.number))
 
     def _release(self, request: Request) -> bytes:
-        file = self._file(request.node)
+        file = self._get_file(request.node)
         file.opened -= 1
         if not file.opened:
             os.close(file.handle)
             file.handle = -1
-            self._end(file)
+            self._forget_if_unused(file)
         return b""
 
-    def _end(self, file: _File) -> None:
+    def _forget_if_unused(self, file: _File) -> None:
         """Forget the file if it has no links and is not open, since the kernel cannot refer to it again."""
         if not file.names and not file.opened and file.number != fuse.ROOT:
             del self._files[file.number]
 
     def _read(self, request: Request) -> bytes:
         _, offset, size = _READ.unpack_from(request.body)
-        return os.pread(self._file(request.node).handle, size, offset)
+        return os.pread(self._get_file(request.node).handle, size, offset)
 
-    def write(self, request: Request, most: int | None = None) -> bytes:
-        """Handle a WRITE request. `most` limits the bytes written, to simulate a short write on a full
+    def write(self, request: Request, bytes_max: int | None = None) -> bytes:
+        """Handle a WRITE request. `bytes_max` limits the bytes written, to simulate a short write on a full
         disk."""
         offset, size = _WRITE.unpack_from(request.body)
-        size = size if most is None else min(size, most)
-        file = self._file(request.node)
+        size = size if bytes_max is None else min(size, bytes_max)
+        file = self._get_file(request.node)
         file.content.write(file.handle, offset, size)
         written = os.pwrite(file.handle, request.body[_WRITE.size : _WRITE.size + size], offset)
         return _WRITTEN.pack(written, 0)
@@ -367,7 +370,7 @@ class Folder:
     def _allocate(self, request: Request) -> bytes:
         """Handle a FALLOCATE request by extending the file. No space is reserved."""
         offset, length, mode = _ALLOCATE.unpack_from(request.body)
-        file = self._file(request.node)
+        file = self._get_file(request.node)
         if mode:
             raise OSError(errno.EOPNOTSUPP, "holes, and room beyond the end")
         if os.fstat(file.handle).st_size < offset + length:
@@ -381,9 +384,9 @@ class Folder:
 
     def _set_attributes(self, request: Request) -> bytes:
         wanted, size, accessed, changed, a_rest, m_rest, mode, uid, gid = _SETATTR.unpack_from(request.body)
-        file = self._file(request.node)
+        file = self._get_file(request.node)
         if wanted & fuse.SET_SIZE:
-            with self._opened(file) as handle:
+            with self._backing_file(file) as handle:
                 file.content.resize(handle, size)
                 os.ftruncate(handle, size)
         if wanted & (fuse.SET_UID | fuse.SET_GID):
@@ -404,26 +407,26 @@ class Folder:
 
     # --- Directories
 
-    def _open_folder(self, request: Request) -> bytes:
+    def _open_directory(self, request: Request) -> bytes:
         handle = max(self._listings, default=0) + 1
         self._listings[handle] = []
         return _OPENED.pack(handle, 0, 0)
 
-    def _read_folder(self, request: Request) -> bytes:
+    def _read_directory(self, request: Request) -> bytes:
         handle, start, room = _READ.unpack_from(request.body)
         if start == 0:
-            with os.scandir(self._file(request.node).path()) as entries:
+            with os.scandir(self._get_file(request.node).path()) as entries:
                 self._listings[handle] = [
                     (entry.name, entry.inode(), entry.stat(follow_symlinks=False).st_mode)
                     for entry in entries
                 ]
-        return fuse.folder(self._listings[handle], start, room)
+        return fuse.encode_directory(self._listings[handle], start, room)
 
-    def _release_folder(self, request: Request) -> bytes:
+    def _release_directory(self, request: Request) -> bytes:
         del self._listings[_HANDLE.unpack_from(request.body)[0]]
         return b""
 
 
-def _text(body: memoryview, start: int) -> str:
+def _decode_name(body: memoryview, start: int) -> str:
     """Decode the NUL-terminated string at offset `start`."""
     return os.fsdecode(bytes(body[start:]).partition(b"\0")[0])

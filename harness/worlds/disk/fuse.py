@@ -46,7 +46,7 @@ SET_MODE, SET_UID, SET_GID, SET_SIZE, SET_ATIME, SET_MTIME, SET_ATIME_NOW, SET_M
 _WRITE_BYTES_MAX = 1 << 17
 _REQUEST_BYTES_MAX = _WRITE_BYTES_MAX + 4096
 _MINOR = 31
-_BIG_WRITES, _ASYNC_READ, _PARALLEL_FOLDERS, _CACHE_LINKS = 1 << 5, 1 << 0, 1 << 18, 1 << 23
+_BIG_WRITES, _ASYNC_READ, _PARALLEL_DIROPS, _CACHE_LINKS = 1 << 5, 1 << 0, 1 << 18, 1 << 23
 _VALID_SECONDS = 1
 """How long the kernel may cache names and attributes. Other processes may write to the backing directory."""
 
@@ -58,11 +58,11 @@ _ATTRIBUTES = struct.Struct("<QQQQQQIIIIIIIIII")
 _ENTRY = struct.Struct("<QQQQII")
 _OPEN = struct.Struct("<I")
 _VALIDITY = struct.Struct("<QII")
-_FOLDER_ENTRY = struct.Struct("<QQII")
+_DIRECTORY_ENTRY = struct.Struct("<QQII")
 _STATFS = struct.Struct("<QQQQQIIII24x")
 
 
-def missing() -> str | None:
+def why_unavailable() -> str | None:
     """Return why this process cannot mount a FUSE file system, with the remedy, or None if it can."""
     try:
         os.close(os.open(DEVICE, os.O_RDWR | os.O_CLOEXEC))
@@ -96,7 +96,7 @@ class Request(NamedTuple):
     """A view of the read buffer, valid only until the handler returns."""
 
 
-class Later(NamedTuple):
+class DelayedResponse(NamedTuple):
     """A response that is delayed by `seconds`."""
 
     seconds: float
@@ -104,19 +104,19 @@ class Later(NamedTuple):
     """The function that completes the request after the delay, and returns the response body."""
 
 
-Answers = Mapping[int, Callable[[Request], bytes | Later]]
+Handlers = Mapping[int, Callable[[Request], bytes | DelayedResponse]]
 """The handler for each opcode. It returns the response body, or raises OSError for an error response."""
 
 
 class Session:
     """One mounted FUSE file system, and the loop that serves its requests."""
 
-    def __init__(self, target: str, answers: Answers) -> None:
+    def __init__(self, target: str, handlers: Handlers) -> None:
         """Mount the file system on the directory `target`. Raises OSError.
 
         The kernel checks permissions by mode and owner, as for any disk.
         """
-        self._answers = answers
+        self._handlers = handlers
         self._buffer = bytearray(_REQUEST_BYTES_MAX)
         self._later: list[tuple[float, int, Callable[[], None]]] = []
         self._order = itertools.count()
@@ -143,14 +143,14 @@ class Session:
             return True
         body = memoryview(self._buffer)[_REQUEST.size : length]
         if kind == _INIT:
-            self._answer(unique, lambda: _greeting(body))
-        elif kind in self._answers:
-            self._answer(unique, lambda: self._answers[kind](Request(node, uid, gid, body)))
+            self._respond(unique, lambda: _encode_init(body))
+        elif kind in self._handlers:
+            self._respond(unique, lambda: self._handlers[kind](Request(node, uid, gid, body)))
         else:
             self._send(unique, b"", errno.ENOSYS)
         return True
 
-    def serve_late(self) -> float | None:
+    def run_due_callbacks(self) -> float | None:
         """Run the delayed callbacks that are due. Return the seconds until the next one, or None if there is
         none."""
         while self._later:
@@ -161,17 +161,18 @@ class Session:
         return None
 
     def call_later(self, seconds: float, do: Callable[[], None]) -> None:
-        """Schedule a callback for `serve_late` to run after `seconds`, unless the session ends first."""
+        """Schedule a callback for `run_due_callbacks` to run after `seconds`, unless the session ends
+        first."""
         heapq.heappush(self._later, (time.monotonic() + seconds, next(self._order), do))
 
-    def _answer(self, unique: int, give: Callable[[], bytes | Later]) -> None:
+    def _respond(self, unique: int, give: Callable[[], bytes | DelayedResponse]) -> None:
         try:
             answer = give()
         except OSError as error:
             self._send(unique, b"", error.errno or errno.EIO)
             return
-        if isinstance(answer, Later):
-            self.call_later(answer.seconds, partial(self._answer, unique, answer.finish))
+        if isinstance(answer, DelayedResponse):
+            self.call_later(answer.seconds, partial(self._respond, unique, answer.finish))
         else:
             self._send(unique, answer)
 
@@ -180,32 +181,32 @@ class Session:
             os.write(self.device, _ANSWER.pack(_ANSWER.size + len(body), -error, unique) + body)
 
 
-def _greeting(body: memoryview) -> bytes:
+def _encode_init(body: memoryview) -> bytes:
     _, _, read_ahead, able = _INIT_IN.unpack_from(body)
-    flags = able & (_BIG_WRITES | _ASYNC_READ | _PARALLEL_FOLDERS | _CACHE_LINKS)
+    flags = able & (_BIG_WRITES | _ASYNC_READ | _PARALLEL_DIROPS | _CACHE_LINKS)
     return _INIT_OUT.pack(7, _MINOR, read_ahead, flags, 64, 48, _WRITE_BYTES_MAX, 1, 0, 0, 0)
 
 
 # --- Bodies
 
 
-def opens_for_writing(request: Request) -> bool:
+def is_write_open(request: Request) -> bool:
     """Return whether an OPEN request asks for write access."""
     return bool(_OPEN.unpack_from(request.body)[0] & os.O_ACCMODE != os.O_RDONLY)
 
 
-def attributes(status: os.stat_result, hidden: int) -> bytes:
+def encode_attributes(status: os.stat_result, hidden: int) -> bytes:
     """Encode the response to GETATTR or SETATTR. `hidden` is the number of links to omit from the link
     count."""
-    return _VALIDITY.pack(_VALID_SECONDS, 0, 0) + _attributes(status, hidden)
+    return _VALIDITY.pack(_VALID_SECONDS, 0, 0) + _pack_attributes(status, hidden)
 
 
-def entry(node: int, status: os.stat_result, hidden: int) -> bytes:
+def encode_entry(node: int, status: os.stat_result, hidden: int) -> bytes:
     """Encode the response to LOOKUP, or to a request that creates a directory entry."""
-    return _ENTRY.pack(node, 0, _VALID_SECONDS, _VALID_SECONDS, 0, 0) + _attributes(status, hidden)
+    return _ENTRY.pack(node, 0, _VALID_SECONDS, _VALID_SECONDS, 0, 0) + _pack_attributes(status, hidden)
 
 
-def _attributes(status: os.stat_result, hidden: int) -> bytes:
+def _pack_attributes(status: os.stat_result, hidden: int) -> bytes:
     seconds, nanoseconds = zip(
         *(divmod(at, 10**9) for at in (status.st_atime_ns, status.st_mtime_ns, status.st_ctime_ns)),
         strict=True,
@@ -226,21 +227,21 @@ def _attributes(status: os.stat_result, hidden: int) -> bytes:
     )
 
 
-def folder(entries: list[tuple[str, int, int]], start: int, room: int) -> bytes:
+def encode_directory(entries: list[tuple[str, int, int]], start: int, room: int) -> bytes:
     """Encode the response to READDIR: as many (name, inode, mode) entries from `start` as fit in `room`
     bytes."""
     found = bytearray()
     for position, (name, inode, mode) in enumerate(entries[start:], start + 1):
         encoded = os.fsencode(name)
-        size = _FOLDER_ENTRY.size + len(encoded)
+        size = _DIRECTORY_ENTRY.size + len(encoded)
         padding = -size % 8
         if len(found) + size + padding > room:
             break
-        found += _FOLDER_ENTRY.pack(inode, position, len(encoded), mode >> 12) + encoded + bytes(padding)
+        found += _DIRECTORY_ENTRY.pack(inode, position, len(encoded), mode >> 12) + encoded + bytes(padding)
     return bytes(found)
 
 
-def space(status: os.statvfs_result, free: bool) -> bytes:
+def encode_statfs(status: os.statvfs_result, free: bool) -> bytes:
     """Encode the response to STATFS. If `free` is false, report that no blocks are free."""
     return _STATFS.pack(
         status.f_blocks,

@@ -33,8 +33,8 @@ from typing import NamedTuple
 
 from splitbrain.harness.worlds import CrashStep, linux
 from splitbrain.harness.worlds.disk import fuse
-from splitbrain.harness.worlds.disk.filesystem import Folder
-from splitbrain.harness.worlds.disk.fuse import Later, Request
+from splitbrain.harness.worlds.disk.filesystem import FileSystem
+from splitbrain.harness.worlds.disk.fuse import DelayedResponse, Request
 
 SLOW_SECONDS = 0.4
 """The longest fsync delay of a slow disk."""
@@ -49,7 +49,7 @@ _MAKES = frozenset({fuse.SYMLINK, fuse.MKNOD, fuse.MKDIR, fuse.LINK, fuse.CREATE
 _CHANGES = _MAKES | {fuse.UNLINK, fuse.RMDIR, fuse.RENAME, fuse.RENAME2, fuse.SETATTR, fuse.WRITE}
 
 
-class _Trap(NamedTuple):
+class _CrashPoint(NamedTuple):
     step: CrashStep
     cut: Callable[[], None]
 
@@ -60,46 +60,46 @@ class Disk:
     The init must not access the mount while it holds the GIL, or it deadlocks with that thread.
     """
 
-    def __init__(self, folder: str) -> None:
+    def __init__(self, directory: str) -> None:
         """Prepare a disk over the directory. Nothing is mounted until `boot`."""
-        self._path = os.path.abspath(folder)
+        self._path = os.path.abspath(directory)
         self._random = Random()
         self._condition = "ordinary"
-        self._trap: _Trap | None = None
+        self._trap: _CrashPoint | None = None
         self.has_no_power = False
         """True from when a crash point's callback sets it until `lose` has discarded the unsynced changes."""
         self.was_written = False
         """Whether any process on the node has ever created or written a file on the disk."""
         self._room = 0
         self._mounted = False
-        self._folder = Folder()
-        self._answers = {
-            **{kind: self._harmed(kind) for kind in self._folder.answers},
-            fuse.STATFS: lambda request: fuse.space(os.statvfs("."), free=self._condition != "full"),
+        self._filesystem = FileSystem()
+        self._handlers = {
+            **{kind: self._with_faults(kind) for kind in self._filesystem.handlers},
+            fuse.STATFS: lambda request: fuse.encode_statfs(os.statvfs("."), free=self._condition != "full"),
         }
         self._session: fuse.Session | None = None
         self._poll = select.poll()
         self._calls: SimpleQueue[tuple[Callable[[], None], SimpleQueue[Exception | None]]] = SimpleQueue()
         self._woken, self._wake = os.pipe()
         self._poll.register(self._woken, select.POLLIN)
-        threading.Thread(target=self._live, name="disk", daemon=True).start()
+        threading.Thread(target=self._run_thread, name="disk", daemon=True).start()
 
     def boot(self) -> None:
         """Mount the disk afresh, with an empty page cache. No process may be running on the node. Raises
         OSError."""
         self._unmount()
-        self._call(self._mount)
+        self._call_on_thread(self._mount)
         self._mounted = True
 
     def cut_power(self) -> None:
         """Fail all pending and future operations, and unmount the disk."""
-        self._call(self._abort)
+        self._call_on_thread(self._abort)
         self._unmount()
 
     def lose(self) -> None:
         """Discard a random part of the unsynced changes. The disk must be unmounted, and no process
         running."""
-        self._call(self._lose)
+        self._call_on_thread(self._lose)
 
     def settle(self) -> None:
         """Unmount the disk and make all changes durable, leaving a plain directory until the next `boot`.
@@ -107,7 +107,7 @@ class Disk:
         No process may be running on the node.
         """
         self._unmount()
-        self._call(self._settle)
+        self._call_on_thread(self._settle)
 
     def set_condition(self, condition: str) -> None:
         self._room = self._random.randrange(LEFT_BYTES)
@@ -115,11 +115,11 @@ class Disk:
 
     def set_trap(self, step: CrashStep, cut: Callable[[], None]) -> None:
         """Set a crash point: call `cut`, on the disk's thread, at `step` of the next fsync."""
-        self._call(lambda: self._arm(_Trap(step, cut)))
+        self._call_on_thread(lambda: self._arm(_CrashPoint(step, cut)))
 
     def clear_trap(self) -> None:
         """Remove the crash point. It may already have triggered (`has_no_power`)."""
-        self._call(lambda: self._arm(None))
+        self._call_on_thread(lambda: self._arm(None))
 
     def _unmount(self) -> None:
         """Unmount the disk. This writes back dirty mapped pages, so the disk's thread must be free to
@@ -128,7 +128,7 @@ class Disk:
             self._mounted = False
             linux.unmount(self._path)
 
-    def _call(self, do: Callable[[], None]) -> None:
+    def _call_on_thread(self, do: Callable[[], None]) -> None:
         """Run a function on the disk's thread, wait for it, and re-raise its exception."""
         done: SimpleQueue[Exception | None] = SimpleQueue()
         self._calls.put((do, done))
@@ -138,7 +138,7 @@ class Disk:
 
     # --- The disk's own thread
 
-    def _live(self) -> None:
+    def _run_thread(self) -> None:
         try:
             self._serve()
         except BaseException:
@@ -162,7 +162,7 @@ class Disk:
                     done.put(None)
             elif ready and self._session is not None and not self._session.serve():
                 self._abort()
-            left = None if self._session is None else self._session.serve_late()
+            left = None if self._session is None else self._session.run_due_callbacks()
             if self.has_no_power:
                 self._abort()
 
@@ -170,7 +170,7 @@ class Disk:
         self._abort()
         self._trap = None
         os.chdir(self._path)  # before mounting, so that this thread sees the backing directory
-        self._session = fuse.Session(self._path, self._answers)
+        self._session = fuse.Session(self._path, self._handlers)
         self._poll.register(self._session.device, select.POLLIN)
 
     def _abort(self) -> None:
@@ -178,68 +178,68 @@ class Disk:
             self._poll.unregister(self._session.device)
             self._session.close()
             self._session = None
-            self._folder.close()
+            self._filesystem.close()
 
     def _lose(self) -> None:
-        self._folder.lose(self._random)
+        self._filesystem.lose(self._random)
         self.has_no_power = False
 
     def _settle(self) -> None:
         self._abort()
-        self._folder.settle()
+        self._filesystem.settle()
 
-    def _arm(self, trap: _Trap | None) -> None:
+    def _arm(self, trap: _CrashPoint | None) -> None:
         self._trap = trap
 
-    def _spring(self, trap: _Trap) -> None:
+    def _trigger(self, trap: _CrashPoint) -> None:
         """Trigger the crash point, unless it has already triggered or was cleared."""
         if self._trap is trap:
             self._trap = None
             trap.cut()
 
-    def _harmed(self, kind: int) -> Callable[[Request], bytes | Later]:
+    def _with_faults(self, kind: int) -> Callable[[Request], bytes | DelayedResponse]:
         """Return the handler for an opcode, wrapped so that it applies the disk's current fault."""
-        answer = self._folder.answers[kind]
+        handler = self._filesystem.handlers[kind]
         special = {
             fuse.OPEN: self._open,
             fuse.WRITE: self._write,
-            fuse.FSYNC: self._flush,
-            fuse.FSYNCDIR: self._flush,
+            fuse.FSYNC: self._fsync,
+            fuse.FSYNCDIR: self._fsync,
         }
         if kind in special:
             return special[kind]
         if kind not in _CHANGES:
-            return answer
+            return handler
 
-        def change(request: Request) -> bytes | Later:
+        def change(request: Request) -> bytes | DelayedResponse:
             self.was_written |= kind in _MAKES
             if self._condition == "read-only":
                 raise OSError(errno.EROFS, "the disk is read-only")
             if self._condition == "full" and kind in _MAKES:
                 raise OSError(errno.ENOSPC, "the disk is full")
-            return answer(request)
+            return handler(request)
 
         return change
 
-    def _open(self, request: Request) -> bytes | Later:
-        if self._condition == "read-only" and fuse.opens_for_writing(request):
+    def _open(self, request: Request) -> bytes | DelayedResponse:
+        if self._condition == "read-only" and fuse.is_write_open(request):
             raise OSError(errno.EROFS, "the disk is read-only")
-        return self._folder.answers[fuse.OPEN](request)
+        return self._filesystem.handlers[fuse.OPEN](request)
 
-    def _write(self, request: Request) -> bytes | Later:
+    def _write(self, request: Request) -> bytes | DelayedResponse:
         self.was_written = True
         if self._condition == "read-only":
             raise OSError(errno.EROFS, "the disk is read-only")
         if self._condition != "full":
-            return self._folder.write(request)
+            return self._filesystem.write(request)
         if not self._room:
             raise OSError(errno.ENOSPC, "the disk is full")
         room, self._room = self._room, 0
-        return self._folder.write(request, room)
+        return self._filesystem.write(request, room)
 
-    def _flush(self, request: Request) -> bytes | Later:
+    def _fsync(self, request: Request) -> bytes | DelayedResponse:
         if self._condition == "failing":
-            self._folder.drop(request.node)
+            self._filesystem.drop(request.node)
             raise OSError(errno.EIO, "the disk has failed to write")
         began, trap, seconds = time.monotonic(), self._trap, 0.0
         if self._condition == "slow" and self._random.random() < 0.5:
@@ -249,14 +249,14 @@ class Disk:
 
         def finish() -> bytes:
             if trap is not None and trap.step == "written":
-                self._spring(trap)
+                self._trigger(trap)
             if self.has_no_power:
                 return b""  # the process is already dead
-            self._folder.sync(request.node, began)
+            self._filesystem.sync(request.node, began)
             if trap is not None and trap.step == "synced":
-                self._spring(trap)
+                self._trigger(trap)
             elif trap is not None and self._session is not None:
-                self._session.call_later(SENT_SECONDS, lambda: self._spring(trap))
+                self._session.call_later(SENT_SECONDS, lambda: self._trigger(trap))
             return b""
 
-        return Later(seconds, finish) if seconds else finish()
+        return DelayedResponse(seconds, finish) if seconds else finish()

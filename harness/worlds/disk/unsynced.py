@@ -46,7 +46,7 @@ class _Change(NamedTuple):
     """The file's size before the change."""
 
 
-class Content:
+class UnsyncedWrites:
     """The unsynced changes to the contents of one file."""
 
     __slots__ = ("_changes", "_dropped")
@@ -79,14 +79,14 @@ class Content:
 
     def _write_back(self, now: float) -> None:
         while self._changes and now - self._changes[0].at > WRITTEN_BACK_SECONDS:
-            self._make_first_safe()
+            self._commit_oldest()
 
     def sync(self, until: float) -> None:
         """Make all changes up to the time `until` durable."""
         while self._changes and self._changes[0].at <= until:
-            self._make_first_safe()
+            self._commit_oldest()
 
-    def _make_first_safe(self) -> None:
+    def _commit_oldest(self) -> None:
         """Make the oldest change durable, and forget the dropped changes that it overlaps."""
         change = self._changes.popleft()
         end = change.offset + max(change.length, len(change.before))
@@ -142,40 +142,40 @@ def _write(file: int, data: bytes, offset: int) -> None:
         data, offset = data[written:], offset + written
 
 
-class _Step(NamedTuple):
+class _Operation(NamedTuple):
     """The undo record of one directory operation."""
 
     at: float
     number: int
     undo: Callable[[], object]
-    bury: Callable[[], object] | None
+    commit: Callable[[], object] | None
     """The function that frees what was kept for the undo, once the operation is durable."""
 
 
-class Names:
+class DirectoryJournal:
     """The journal of unsynced directory operations in a directory tree."""
 
     def __init__(self) -> None:
-        self._steps: deque[_Step] = deque()
+        self._steps: deque[_Operation] = deque()
         self.number = 0
         """The sequence number of the latest operation."""
 
-    def add(self, undo: Callable[[], object], bury: Callable[[], object] | None = None) -> int:
+    def add(self, undo: Callable[[], object], commit: Callable[[], object] | None = None) -> int:
         """Record a directory operation, and return its sequence number for `sync`."""
         now = time.monotonic()
         self._write_back(now)
         self.number += 1
-        self._steps.append(_Step(now, self.number, undo, bury))
+        self._steps.append(_Operation(now, self.number, undo, commit))
         return self.number
 
     def _write_back(self, now: float) -> None:
         while self._steps and now - self._steps[0].at > WRITTEN_BACK_SECONDS:
-            self._make_first_safe()
+            self._commit_oldest()
 
     def sync(self, until: int) -> None:
         """Make all operations up to the sequence number `until` durable."""
         while self._steps and self._steps[0].number <= until:
-            self._make_first_safe()
+            self._commit_oldest()
 
     def lose(self, random: Random, some: bool = True) -> None:
         """Undo a random suffix of the unsynced operations, as a power cut does. Unless `some`, undo them
@@ -186,7 +186,7 @@ class Names:
             self._steps.pop().undo()
         self.sync(self.number)
 
-    def _make_first_safe(self) -> None:
-        bury = self._steps.popleft().bury
-        if bury is not None:
-            bury()
+    def _commit_oldest(self) -> None:
+        commit = self._steps.popleft().commit
+        if commit is not None:
+            commit()

@@ -23,12 +23,12 @@ from splitbrain.harness.worlds import Completed, Exit, InjectionError, SetupErro
 from splitbrain.harness.worlds.docker import images
 from splitbrain.harness.worlds.docker.engine import ADOPTED, HUB, Engine
 from splitbrain.harness.worlds.docker.local import SOCKET
-from splitbrain.harness.worlds.docker.on_engine import CAPABILITIES, OnEngine
-from splitbrain.harness.worlds.links.reset import RESETS
+from splitbrain.harness.worlds.docker.on_engine import CAPABILITIES, ContainerCluster
+from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.node.framing import HarnessEnd
 from splitbrain.harness.worlds.real import dial_guard
-from splitbrain.harness.worlds.real.control import Host
-from splitbrain.harness.worlds.real.threads import on_thread
+from splitbrain.harness.worlds.real.control import NodeHandle
+from splitbrain.harness.worlds.real.threads import run_on_thread
 
 _USUAL_SOCKET = "/var/run/docker.sock"
 """The path at which a remote engine's socket is assumed to be on its own host."""
@@ -37,7 +37,7 @@ _POLL_SECONDS = 0.1
 
 
 @dataclass(frozen=True)
-class Found:
+class ContainerInfo:
     """The description of an adopted container, taken at the start of the run."""
 
     id: str
@@ -47,10 +47,10 @@ class Found:
     """The names of the networks on which the container has an address, by network id."""
 
 
-class AdoptedCluster(OnEngine):
+class AdoptedCluster(ContainerCluster):
     """A `Cluster` of existing containers, which `Docker.open` creates. Implements `Adopted`."""
 
-    capabilities = CAPABILITIES | RESETS
+    capabilities = CAPABILITIES | RESET_CAPABILITIES
 
     def __init__(
         self,
@@ -64,22 +64,22 @@ class AdoptedCluster(OnEngine):
         """`containers` are the names or ids that the user gave, in node order."""
         super().__init__(engine, own, run_name, nodes, directory)
         self._named = containers[: len(nodes)]
-        self._found: dict[str, Found] = {}
+        self._found: dict[str, ContainerInfo] = {}
         self._addresses: dict[str, str] = {}
         """The last known address of each node."""
         self._located: set[str] = set()
         """The nodes whose address is current. Another container may take over the address of a stopped
         one."""
         self._starts = {node: asyncio.Lock() for node in nodes}
-        self._returns: set[asyncio.Task[None]] = set()
+        self._restart_watchers: set[asyncio.Task[None]] = set()
         """The tasks that wait for a restart policy to bring a container back."""
         self._closed = False
 
     # --- Up and down
 
     async def boot(self) -> None:
-        self._make_folders()
-        found, self._network = await on_thread(find, self._engine, self._named)
+        self._make_directories()
+        found, self._network = await run_on_thread(find_containers, self._engine, self._named)
         self._found = dict(zip(self.nodes, found, strict=True))
         try:
             await self._open_hub(
@@ -90,30 +90,30 @@ class AdoptedCluster(OnEngine):
                 cap_add=["NET_ADMIN", "NET_RAW", "SYS_PTRACE"],
                 security_opt=["label=disable"],
                 auto_remove=False,
-                mounts=[{"Type": "bind", "Source": self._socket(), "Target": SOCKET}],
+                mounts=[{"Type": "bind", "Source": self._socket_path(), "Target": SOCKET}],
             )
         except SetupError as error:
             if "invalid mount config" not in str(error):
                 raise
             raise SetupError(
-                f"the Docker engine at {self._engine.url} has no socket at {self._socket()} on its machine. "
-                "Adopting containers needs that socket, to restart them if the harness is killed"
+                f"the Docker engine at {self._engine.url} has no socket at {self._socket_path()} on its "
+                "machine. Adopting containers needs that socket, to restart them if the harness is killed"
             ) from error
-        await on_thread(self._be_alone)
+        await run_on_thread(self._check_exclusive)
         await self._make_rules([[] for _ in self.nodes])
         await asyncio.gather(*map(self._adopt, self.nodes))
 
-    def _socket(self) -> str:
+    def _socket_path(self) -> str:
         kind, _, path = self._engine.url.partition("://")
         return path if kind == "unix" else _USUAL_SOCKET
 
-    def _be_alone(self) -> None:
+    def _check_exclusive(self) -> None:
         """Raise SetupError if another run has adopted one of these containers.
 
         Each run creates its hub before it checks, so two simultaneous runs may both fail, but never both
         proceed.
         """
-        with self._engine.complaints("list containers"):
+        with self._engine.translate_errors("list containers"):
             hubs = self._engine.api.containers(all=True, filters={"label": ADOPTED})
         for hub in hubs:
             if hub["Id"] == self._attached[HUB].container or hub["State"] not in ("created", "running"):
@@ -127,48 +127,48 @@ class AdoptedCluster(OnEngine):
                     )
 
     async def _adopt(self, node: str) -> None:
-        end = await on_thread(self._send_warden, node)
-        self._hosts[node] = Host(node, end.socket, self._ended)
+        end = await run_on_thread(self._start_supervisor, node)
+        self._hosts[node] = NodeHandle(node, end.socket, self._handle_exit)
         await self._start_process(node, [self._found[node].name], {})
-        await self._find(node)
+        await self._locate(node)
 
-    def _send_warden(self, node: str) -> HarnessEnd:
-        command = self._own.python("warden", self._found[node].id)
+    def _start_supervisor(self, node: str) -> HarnessEnd:
+        command = self._own.module_command("supervisor", self._found[node].id)
         attached = self._engine.execute(self._attached[HUB].container, command)
-        end, _ = self._greeted(attached, f"{self._name(HUB)}, for {node},")
+        end, _ = self._await_greeting(attached, f"{self._name(HUB)}, for {node},")
         return end
 
     async def close(self) -> None:
         if self._closed:
             return
         self._closed = True
-        for task in self._returns:
+        for task in self._restart_watchers:
             task.cancel()
-        await self._end_clients()
+        await self._close_clients()
         for host in self._hosts.values():
             host.close()
         if self._hub is not None:
             self._hub.close()
         try:
-            await on_thread(self._leave)
+            await run_on_thread(self._await_restoration)
         finally:
             self._engine.close()
 
-    def _leave(self) -> None:
+    def _await_restoration(self) -> None:
         """Wait until the hub has undone all faults, verify that the containers are running, and remove the
         hub."""
         for address in self._addresses.values():
-            dial_guard.take_down(f"{address}.")
+            dial_guard.release(f"{address}.")
         for attached in self._attached.values():
             attached.close()
-        with self._engine.complaints("remove what the run had (splitbrain clean --machines will)"):
+        with self._engine.translate_errors("remove what the run had (splitbrain clean --machines will)"):
             for role, attached in self._attached.items():
                 if role != HUB:
                     self._engine.await_removal(attached.container)
             if HUB not in self._attached:
                 return
-            self._engine.await_end(self._attached[HUB].container)
-            if self._hub is not None and self._state(self._attached[HUB].container) == "exited":
+            self._engine.await_exit(self._attached[HUB].container)
+            if self._hub is not None and self._container_status(self._attached[HUB].container) == "exited":
                 raise SetupError(
                     "the hub of the docker world was killed: links between the containers may still be cut, "
                     "and splitbrain clean --machines undoes all that was done to them"
@@ -177,7 +177,7 @@ class AdoptedCluster(OnEngine):
                 found.name
                 for found in self._found.values()
                 # a removal is the owner's doing
-                if self._state(found.id) not in ("running", "restarting", "removed")
+                if self._container_status(found.id) not in ("running", "restarting", "removed")
             ]
             if changed:
                 raise SetupError(
@@ -186,7 +186,7 @@ class AdoptedCluster(OnEngine):
                 )
             self._engine.remove(self._attached[HUB].container)
 
-    def _state(self, container: str) -> str:
+    def _container_status(self, container: str) -> str:
         """Return the container's status, such as "running" or "exited", or "removed" if it does not exist."""
         try:
             state: str = self._engine.api.inspect_container(container)["State"]["Status"]
@@ -210,7 +210,7 @@ class AdoptedCluster(OnEngine):
         return self._found[node].home
 
     async def read(self, node: str, name: str) -> bytes:
-        return await on_thread(self._get, node, os.path.join(self.home(node), name))
+        return await run_on_thread(self._read_file, node, os.path.join(self.home(node), name))
 
     async def write(self, node: str, name: str, data: bytes) -> None:
         self._refuse(node, f"{name} is not written")
@@ -237,52 +237,52 @@ class AdoptedCluster(OnEngine):
             try:
                 await self._start_process(node, [self._found[node].name], {})
             finally:
-                await self._find(node)
+                await self._locate(node)
 
-    async def _find(self, node: str) -> None:
+    async def _locate(self, node: str) -> None:
         """Look up the node's current address, and tell the hub to apply the faults to its current ports."""
-        container = await on_thread(self._inspect, node)
+        container = await run_on_thread(self._inspect, node)
         if address := container["NetworkSettings"]["Networks"][self._found[node].networks[self._network]][
             "IPAddress"
         ]:
             if node in self._addresses:
-                dial_guard.take_down(f"{self._addresses[node]}.")
+                dial_guard.release(f"{self._addresses[node]}.")
             self._addresses[node] = address
             self._located.add(node)
-            dial_guard.put_up(f"{address}.")
+            dial_guard.guard(f"{address}.")
         pid = container["State"]["Pid"]
         await self._request_hub({"op": "found", "node": self._index[node], "pid": pid})
 
     def _inspect(self, node: str) -> Any:
-        with self._engine.complaints(f"tell how the container {self._found[node].name} is"):
+        with self._engine.translate_errors(f"tell how the container {self._found[node].name} is"):
             return self._engine.api.inspect_container(self._found[node].id)
 
-    def _ended(self, record: Exit) -> None:
+    def _handle_exit(self, record: Exit) -> None:
         if self._closed:
             return  # only the supervision has ended; the container keeps running
         self._located.discard(record.node)
-        super()._ended(record)
+        super()._handle_exit(record)
         starting = self._client_hosts.pop(record.node, None)
         if starting is not None:
-            starting.add_done_callback(lambda task: _lose(task, record.node))
+            starting.add_done_callback(lambda task: _disconnect_clients(task, record.node))
         if not record.expected:
-            task = asyncio.create_task(self._await_return(record.node))
-            self._returns.add(task)
-            task.add_done_callback(self._returns.discard)
+            task = asyncio.create_task(self._await_restart(record.node))
+            self._restart_watchers.add(task)
+            task.add_done_callback(self._restart_watchers.discard)
 
-    async def _await_return(self, node: str) -> None:
+    async def _await_restart(self, node: str) -> None:
         """Wait to see whether a restart policy restarts the container, and supervise it again if so."""
         try:
             # The engine pauses before it restarts a container, so the cuts are in place first.
             await self._request_hub({"op": "expect", "node": self._index[node]})
-            while (state := (await on_thread(self._inspect, node))["State"])["Running"]:
+            while (state := (await run_on_thread(self._inspect, node))["State"])["Running"]:
                 if not state["Restarting"]:
                     await self.start_again(node)
                     return
                 await asyncio.sleep(_POLL_SECONDS)
             async with self._starts[node]:
                 if not self.running(node):
-                    await self._find(node)
+                    await self._locate(node)
         except (SetupError, InjectionError):
             # The crash is already reported, and the node counts as dead. If it stayed expected, the bridge
             # rules would keep blocking all new containers on this engine.
@@ -320,25 +320,25 @@ class AdoptedCluster(OnEngine):
             raise
 
 
-def _lose(starting: asyncio.Task[Any], node: str) -> None:
+def _disconnect_clients(starting: asyncio.Task[Any], node: str) -> None:
     """Fail the clients that shared the network of a node that has stopped."""
     if not starting.cancelled() and starting.exception() is None:
-        starting.result().lose(f"{node} has ended, and the network of its container with it")
+        starting.result().disconnect(f"{node} has ended, and the network of its container with it")
 
 
-def find(engine: Engine, names: Sequence[str]) -> tuple[list[Found], str]:
+def find_containers(engine: Engine, names: Sequence[str]) -> tuple[list[ContainerInfo], str]:
     """Look up the containers, and return them with the id of a network that they all share.
 
     Raises SetupError for a container that cannot serve as a node, or could not be restored afterwards.
     """
-    found = [_find(engine, name) for name in names]
+    found = [_inspect_container(engine, name) for name in names]
     for i, one in enumerate(found):
         if one in found[:i]:
             raise SetupError(f"{names[i]} is the container {one.name}, which is named already")
     for i, one in enumerate(found):
         for other in found[:i]:
             for network in one.networks.keys() & other.networks.keys():
-                with engine.complaints(f"tell what the network {one.networks[network]} is"):
+                with engine.translate_errors(f"tell what the network {one.networks[network]} is"):
                     driver = engine.api.inspect_network(network)["Driver"]
                 if driver != "bridge":
                     raise SetupError(
@@ -354,9 +354,9 @@ def find(engine: Engine, names: Sequence[str]) -> tuple[list[Found], str]:
     return found, min(common, key=lambda network: found[0].networks[network])
 
 
-def _find(engine: Engine, name: str) -> Found:
+def _inspect_container(engine: Engine, name: str) -> ContainerInfo:
     try:
-        with engine.complaints(f"find the container {name}"):
+        with engine.translate_errors(f"find the container {name}"):
             container = engine.api.inspect_container(name)
     except SetupError as error:
         if not engine.is_not_found(error.__cause__):
@@ -381,7 +381,7 @@ def _find(engine: Engine, name: str) -> Found:
             "create it without --network, or on a bridge network"
         )
     networks = container["NetworkSettings"]["Networks"].items()
-    return Found(
+    return ContainerInfo(
         id=container["Id"],
         name=called,
         home=container["Config"]["WorkingDir"] or "/",

@@ -25,7 +25,7 @@ class Unavailable(Exception):
     """BuildKit cannot be used on this machine. The message says why."""
 
 
-def build(engine: Engine, name: str, dockerfile: Path, say: Callable[[str], None]) -> None:
+def build(engine: Engine, name: str, dockerfile: Path, report: Callable[[str], None]) -> None:
     """Build the image in the Dockerfile's directory. Raises Unavailable, or SetupError if the build fails."""
     if (docker := shutil.which("docker")) is None:
         raise Unavailable("there is no docker command")
@@ -48,7 +48,7 @@ def build(engine: Engine, name: str, dockerfile: Path, say: Callable[[str], None
     ) as process:
         for line in filter(None, map(str.strip, process.stdout or ())):
             last.append(line)
-            say(line)
+            report(line)
     if process.returncode == 0:
         return
     output = "\n".join(last)
@@ -57,5 +57,5 @@ def build(engine: Engine, name: str, dockerfile: Path, say: Callable[[str], None
         if sign in output and not has_begun:
             raise Unavailable(reason)
     if "no space left on device" in output:
-        raise SetupError(engine.refusal(f"build the image {name}", output))
+        raise SetupError(engine.describe_refusal(f"build the image {name}", output))
     raise SetupError(f"{dockerfile} cannot be built:\n{output}")

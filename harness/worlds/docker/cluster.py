@@ -20,15 +20,15 @@ from splitbrain.harness.worlds.disk import fuse
 from splitbrain.harness.worlds.docker import images, leftovers
 from splitbrain.harness.worlds.docker.adopted import AdoptedCluster
 from splitbrain.harness.worlds.docker.engine import HUB, RUN, Engine
-from splitbrain.harness.worlds.docker.on_engine import CAPABILITIES, OnEngine
-from splitbrain.harness.worlds.links.reset import RESETS
+from splitbrain.harness.worlds.docker.on_engine import CAPABILITIES, ContainerCluster
+from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.node.framing import HarnessEnd
 from splitbrain.harness.worlds.real import dial_guard
-from splitbrain.harness.worlds.real.cluster import CLOCKS
-from splitbrain.harness.worlds.real.control import Host
-from splitbrain.harness.worlds.real.disk_faults import DISKS, ROT
-from splitbrain.harness.worlds.real.threads import on_thread
-from splitbrain.harness.worlds.resources import SCARCITY
+from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
+from splitbrain.harness.worlds.real.control import NodeHandle
+from splitbrain.harness.worlds.real.disk_faults import CORRUPTION_CAPABILITIES, DISK_CAPABILITIES
+from splitbrain.harness.worlds.real.threads import run_on_thread
+from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
 
 _Result = TypeVar("_Result")
 
@@ -38,7 +38,7 @@ NODES_MAX = 126
 _NETWORK_ATTEMPTS = 20
 
 
-class _Probed(NamedTuple):
+class _ProbeResult(NamedTuple):
     """The result of testing which of the world's features an engine's host supports."""
 
     shaped_by: str
@@ -48,7 +48,7 @@ class _Probed(NamedTuple):
     """Why connection resets are unavailable, or None."""
 
 
-_probed: dict[str, _Probed] = {}
+_probed: dict[str, _ProbeResult] = {}
 """A cache of probe results, by engine URL."""
 _disks_missing: dict[str, str | None] = {}
 """A cache of why disk faults are unavailable (None if they work), by engine URL."""
@@ -109,45 +109,63 @@ class Docker:
         return self._probe().shaped_by
 
     def besides(self) -> frozenset[str]:
-        return (CLOCKS | DISKS | ROT | SCARCITY | RESETS) - self.forbidden().keys()
+        return (
+            CLOCK_CAPABILITIES
+            | DISK_CAPABILITIES
+            | CORRUPTION_CAPABILITIES
+            | RESOURCE_CAPABILITIES
+            | RESET_CAPABILITIES
+        ) - self.forbidden().keys()
 
     def forbidden(self) -> Mapping[str, str]:
         probed = self._probe()
-        missing = [(RESETS, probed.resets_missing)]
+        missing = [(RESET_CAPABILITIES, probed.resets_missing)]
         if self.adopts:
             whose = "containers that are adopted keep"
-            missing.append((CLOCKS | DISKS | ROT, f"{whose} their clocks and disks"))
-            missing.append((SCARCITY, f"{whose} what they have: `docker update` gives them less"))
+            missing.append(
+                (
+                    CLOCK_CAPABILITIES | DISK_CAPABILITIES | CORRUPTION_CAPABILITIES,
+                    f"{whose} their clocks and disks",
+                )
+            )
+            missing.append(
+                (RESOURCE_CAPABILITIES, f"{whose} what they have: `docker update` gives them less")
+            )
         else:
-            missing += [(CLOCKS, probed.clocks_missing), (DISKS, self._disks_missing())]
+            missing += [
+                (CLOCK_CAPABILITIES, probed.clocks_missing),
+                (DISK_CAPABILITIES, self._why_no_disk_faults()),
+            ]
         return {ability: why for abilities, why in missing if why is not None for ability in abilities}
 
-    def _disks_missing(self) -> str | None:
+    def _why_no_disk_faults(self) -> str | None:
         with closing(Engine()) as engine:
             if engine.url not in _disks_missing:
                 try:
-                    _disks_missing[engine.url] = self._ask(engine, "disks", _WITH_DISKS)
+                    _disks_missing[engine.url] = self._run_probe(engine, "disks", _WITH_DISKS)
                 except SetupError as error:  # the engine's host may not have /dev/fuse
                     _disks_missing[engine.url] = str(error)
             return _disks_missing[engine.url]
 
-    def _probe(self) -> _Probed:
+    def _probe(self) -> _ProbeResult:
         with closing(Engine()) as engine:
             if engine.url not in _probed:
-                _probed[engine.url] = _Probed(*self._ask(engine, "probe", {"cap_add": ["NET_ADMIN"]}))
+                _probed[engine.url] = _ProbeResult(
+                    *self._run_probe(engine, "probe", {"cap_add": ["NET_ADMIN"]})
+                )
             return _probed[engine.url]
 
-    def _ask(self, engine: Engine, what: str, rights: Mapping[str, Sequence[str]]) -> Any:
+    def _run_probe(self, engine: Engine, what: str, rights: Mapping[str, Sequence[str]]) -> Any:
         """Run the hub's probe `what` in a temporary container with the given privileges, and return its
         result."""
-        own = images.own(engine, self.tell)
-        command, host = own.python("hub", what), {"network_mode": "none", **rights}
+        own = images.build_default(engine, self.tell)
+        command, host = own.module_command("hub", what), {"network_mode": "none", **rights}
         hub = engine.start(uuid.uuid4().hex[:8], HUB, own.name, command, host=host)
         try:
             return json.loads(hub.read_line())
         except EOFError:
-            words = hub.complaints.decode(errors="replace").strip()
-            raise SetupError(f"nobody tells what can be done at {engine.url}: {words}") from None
+            stderr = hub.stderr_tail.decode(errors="replace").strip()
+            raise SetupError(f"nobody tells what can be done at {engine.url}: {stderr}") from None
         finally:
             hub.end()
             engine.await_removal(hub.container)
@@ -168,20 +186,20 @@ class Docker:
                 f"a docker cluster has 1 to {NODES_MAX} nodes with different names, not {nodes!r}"
             )
         containers = self.places()
-        engine = await on_thread(Engine)
+        engine = await run_on_thread(Engine)
         try:
-            own = image = await on_thread(images.own, engine, self.tell)
+            own = image = await run_on_thread(images.build_default, engine, self.tell)
             if (named := self.options["image"]) is not None:
-                image = await on_thread(images.foreign, engine, own, named, self.tell)
+                image = await run_on_thread(images.extend_foreign, engine, own, named, self.tell)
             elif containers is None:
-                image = await on_thread(images.with_packages, engine, own, self.packages, self.tell)
+                image = await run_on_thread(images.add_packages, engine, own, self.packages, self.tell)
         except BaseException:
             engine.close()
             raise
         run_name = uuid.uuid4().hex[:8]
         cluster: DockerCluster | AdoptedCluster
         if containers is None:
-            disks = bool(self.needed & DISKS)
+            disks = bool(self.needed & DISK_CAPABILITIES)
             cluster = DockerCluster(engine, own, run_name, nodes, directory, image, disks=disks)
             cluster.has_default_image = named is None
         else:
@@ -194,7 +212,7 @@ class Docker:
         return cluster
 
 
-class DockerCluster(OnEngine):
+class DockerCluster(ContainerCluster):
     """A `Cluster` of containers that `Docker.open` creates for one run."""
 
     def __init__(
@@ -211,7 +229,12 @@ class DockerCluster(OnEngine):
         """`image` is the nodes' image. `disks` enables disk and power faults."""
         super().__init__(engine, own, run_name, nodes, directory)
         self.capabilities = (
-            CAPABILITIES | CLOCKS | ROT | SCARCITY | RESETS | (DISKS if disks else frozenset())
+            CAPABILITIES
+            | CLOCK_CAPABILITIES
+            | CORRUPTION_CAPABILITIES
+            | RESOURCE_CAPABILITIES
+            | RESET_CAPABILITIES
+            | (DISK_CAPABILITIES if disks else frozenset())
         )
         self._image = image
         self.has_default_image = image is own
@@ -224,18 +247,18 @@ class DockerCluster(OnEngine):
     # --- Up and down
 
     async def boot(self) -> None:
-        self._make_folders()
+        self._make_directories()
         await self._open_hub()
-        await on_thread(self._make_network)
+        await run_on_thread(self._make_network)
         ports = []
         failed: SetupError | None = None
-        for node, started in zip(self.nodes, await on_thread(self._start_nodes), strict=True):
+        for node, started in zip(self.nodes, await run_on_thread(self._start_nodes), strict=True):
             try:
                 end, port = started.result()
             except SetupError as error:
                 failed = error
             else:
-                self._hosts[node] = Host(node, end.socket, self._ended)
+                self._hosts[node] = NodeHandle(node, end.socket, self._handle_exit)
                 ports.append([port])
         if failed is not None:
             raise failed
@@ -246,12 +269,12 @@ class DockerCluster(OnEngine):
         benchmarks."""
         from docker.types import IPAMConfig, IPAMPool
 
-        chance = random.SystemRandom()  # a seeded generator would make concurrent runs collide
+        generator = random.SystemRandom()  # a seeded generator would make concurrent runs collide
         for attempt in range(_NETWORK_ATTEMPTS):
-            addresses = f"198.{chance.choice((18, 19))}.{chance.randrange(256)}."
+            addresses = f"198.{generator.choice((18, 19))}.{generator.randrange(256)}."
             pool = IPAMPool(f"{addresses}0/24", iprange=f"{addresses}128/25", gateway=f"{addresses}254")
             try:
-                with self._engine.complaints("make a network"):
+                with self._engine.translate_errors("make a network"):
                     self._engine.api.create_network(
                         self._network,
                         driver="bridge",
@@ -265,7 +288,7 @@ class DockerCluster(OnEngine):
                     raise
             else:
                 self._addresses = addresses
-                dial_guard.put_up(addresses)
+                dial_guard.guard(addresses)
                 return
 
     def _start_nodes(self) -> list[Future[tuple[HarnessEnd, Any]]]:
@@ -281,32 +304,32 @@ class DockerCluster(OnEngine):
         return self._start(
             node,
             self._image.name,
-            self._image.python("node", self.home(node), *(["disk"] if self._has_disks else [])),
+            self._image.module_command("node", self.home(node), *(["disk"] if self._has_disks else [])),
             hostname=node,
             environment={"PATH": self._image.environment.get("PATH", os.defpath)},
             networking_config={"EndpointsConfig": {self._network: place}},
             # SYS_PTRACE lets the init skew the clocks of other users' processes too.
             host={
                 "network_mode": self._network,
-                "extra_hosts": self._names(),
+                "extra_hosts": self._extra_hosts(),
                 **rights,
                 "cap_add": ["SYS_PTRACE", *rights.get("cap_add", ())],
             },
         )
 
-    def _names(self) -> dict[str, str]:
+    def _extra_hosts(self) -> dict[str, str]:
         return {node: self.address(node) for node in self.nodes}
 
     async def close(self) -> None:
         if self._closed:
             return
         self._closed = True
-        await self._end_clients()
-        await self._end_nodes()
+        await self._close_clients()
+        await self._kill_nodes()
         if self._hub is not None:
             self._hub.close()
         try:
-            await on_thread(self._remove_all)
+            await run_on_thread(self._remove_all)
         finally:
             self._engine.close()
 
@@ -314,10 +337,10 @@ class DockerCluster(OnEngine):
         """Detach from all containers, which makes them exit, then wait for their removal and remove the
         network."""
         if self._addresses:
-            dial_guard.take_down(self._addresses)
+            dial_guard.release(self._addresses)
         for attached in self._attached.values():
             attached.close()
-        with self._engine.complaints("remove what the run had (splitbrain clean --machines will)"):
+        with self._engine.translate_errors("remove what the run had (splitbrain clean --machines will)"):
             for attached in self._attached.values():
                 self._engine.await_removal(attached.container)
             if self._addresses:
@@ -339,21 +362,21 @@ class DockerCluster(OnEngine):
     async def write(self, node: str, name: str, data: bytes) -> None:
         content = io.BytesIO()
         with tarfile.open(fileobj=content, mode="w") as tar:
-            for folder in reversed(Path(name).parents[:-1]):
-                info = tarfile.TarInfo(str(folder))
+            for directory in reversed(Path(name).parents[:-1]):
+                info = tarfile.TarInfo(str(directory))
                 info.type, info.mode = tarfile.DIRTYPE, 0o755
                 tar.addfile(info)
             info = tarfile.TarInfo(name)
             info.size = len(data)
             tar.addfile(info, io.BytesIO(data))
-        await on_thread(self._put, node, content.getvalue())
+        await run_on_thread(self._put_archive, node, content.getvalue())
 
-    def _put(self, node: str, archive: bytes) -> None:
-        with self._engine.complaints(f"write to {node}"):
+    def _put_archive(self, node: str, archive: bytes) -> None:
+        with self._engine.translate_errors(f"write to {node}"):
             self._engine.api.put_archive(self.container(node), self.home(node), archive)
 
     async def read(self, node: str, name: str) -> bytes:
-        return await on_thread(self._get, node, f"{self.home(node)}/{name}")
+        return await run_on_thread(self._read_file, node, f"{self.home(node)}/{name}")
 
     async def start(
         self, node: str, argv: Sequence[str], env: Mapping[str, str], user: str | None = None
@@ -369,8 +392,8 @@ class DockerCluster(OnEngine):
                 "Dockerfile, with --image"
             ) from error
 
-    def _program(self, node: str, code: str) -> Sequence[str]:
-        return self._image.program(code)
+    def _python_command(self, node: str, code: str) -> Sequence[str]:
+        return self._image.code_command(code)
 
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None

@@ -18,7 +18,7 @@ from splitbrain.harness.worlds import SetupError
 _TOKEN = re.compile(r"\*\*/?|\\.|\[(?:\\.|[^\]\\])+\]|.")
 
 
-def context_files(dockerfile: Path) -> Iterator[str]:
+def list_context_files(dockerfile: Path) -> Iterator[str]:
     """Yield the context's files and directories, relative to it. Raises SetupError for a bad pattern."""
     rules = _read_rules(dockerfile)
     context = dockerfile.parent
@@ -32,14 +32,14 @@ def context_files(dockerfile: Path) -> Iterator[str]:
                 yield path
             # An ignored directory may be huge or unreadable: enter it only for an exception below it.
             exceptions = (start for _, start in rules[last:] if start is not None)
-            may_matter = not is_ignored or any(_overlaps(start, f"{path}/") for start in exceptions)
+            may_matter = not is_ignored or any(_is_either_prefix(start, f"{path}/") for start in exceptions)
             if may_matter and (context / path).is_dir() and not (context / path).is_symlink():
                 yield from walk(path)
 
     return walk("")
 
 
-def _overlaps(one: str, other: str) -> bool:
+def _is_either_prefix(one: str, other: str) -> bool:
     return one.startswith(other) or other.startswith(one)
 
 

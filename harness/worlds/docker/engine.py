@@ -57,17 +57,17 @@ class Engine:
         try:
             if self.url.startswith("unix://"):
                 # The SDK leaks a socket whenever it fails to connect.
-                with socket.socket(socket.AF_UNIX) as knocking:
-                    knocking.connect(self.url.removeprefix("unix://"))
+                with socket.socket(socket.AF_UNIX) as probe:
+                    probe.connect(self.url.removeprefix("unix://"))
             if context is None:
                 self.api: Any = docker.from_env(timeout=_TIMEOUT_SECONDS).api
             else:
                 tls = context.TLSConfig or False
                 self.api = docker.APIClient(self.url, "auto", timeout=_TIMEOUT_SECONDS, tls=tls)
         except (docker.errors.DockerException, OSError) as error:
-            raise SetupError(_unreachable(self.url, str(error))) from error
+            raise SetupError(_describe_unreachable(self.url, str(error))) from error
         try:
-            self._agree()
+            self._check_platform()
         except SetupError:
             self.close()
             raise
@@ -76,10 +76,10 @@ class Engine:
         """Close the API client. Streams that are attached to containers stay open. Idempotent."""
         self.api.close()
 
-    def _agree(self) -> None:
+    def _check_platform(self) -> None:
         """Raise SetupError unless the engine has this machine's OS and architecture, which the bundle
         requires."""
-        with self.complaints("tell what it is"):
+        with self.translate_errors("tell what it is"):
             there = self.api.version()
         here = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
         if (there["Os"], there["Arch"]) != (platform.system().lower(), here):
@@ -90,17 +90,17 @@ class Engine:
             )
 
     @contextmanager
-    def complaints(self, what: str) -> Iterator[None]:
+    def translate_errors(self, what: str) -> Iterator[None]:
         """Convert the SDK's errors in the block into a SetupError saying that the engine cannot do `what`."""
         try:
             yield
         except self._errors.DockerException as error:
             why = getattr(error, "explanation", None) or str(error)
-            raise SetupError(self.refusal(what, why)) from error
+            raise SetupError(self.describe_refusal(what, why)) from error
         except OSError as error:  # includes the exceptions of requests
             raise SetupError(f"the Docker engine at {self.url} does not answer: {error}") from error
 
-    def refusal(self, what: str, why: str) -> str:
+    def describe_refusal(self, what: str, why: str) -> str:
         """Return the message that the engine cannot do `what`, with a remedy if the cause is known."""
         if "no space left on device" in why:
             return (
@@ -131,7 +131,7 @@ class Engine:
 
     def has_image(self, name: str) -> bool:
         try:
-            with self.complaints(f"look for the image {name}"):
+            with self.translate_errors(f"look for the image {name}"):
                 self.api.inspect_image(name)
         except SetupError as error:
             if self.is_not_found(error.__cause__):
@@ -139,21 +139,21 @@ class Engine:
             raise
         return True
 
-    def image(self, name: str) -> Mapping[str, Any]:
-        with self.complaints(f"find the image {name}"):
+    def inspect_image(self, name: str) -> Mapping[str, Any]:
+        with self.translate_errors(f"find the image {name}"):
             found: Mapping[str, Any] = self.api.inspect_image(name)
             return found
 
-    def pull(self, name: str, say: Callable[[str], None]) -> None:
+    def pull(self, name: str, report: Callable[[str], None]) -> None:
         repository, _, tag = name.partition("@") if "@" in name else name.rpartition(":")
         if not repository or "/" in tag:
             repository, tag = name, "latest"
         missing = f"get the image {name}, which it does not have (docker load brings one without a registry)"
-        with self.complaints(missing):
+        with self.translate_errors(missing):
             error = None
             for event in self.api.pull(repository, tag, stream=True, decode=True):
                 error = event.get("error", error)
-                say(" ".join(filter(None, (event.get("id"), event.get("status"), event.get("progress")))))
+                report(" ".join(filter(None, (event.get("id"), event.get("status"), event.get("progress")))))
             if error is not None:
                 raise self._errors.DockerException(error)
 
@@ -161,7 +161,7 @@ class Engine:
         self, name: str, context: IO[bytes], dockerfile: str, labels: Mapping[str, str]
     ) -> Iterator[Mapping[str, Any]]:
         """Build an image from a tar archive, and yield the engine's progress events."""
-        with self.complaints(f"build the image {name}"):
+        with self.translate_errors(f"build the image {name}"):
             yield from self.api.build(
                 fileobj=context,
                 custom_context=True,
@@ -185,7 +185,9 @@ class Engine:
 
     # --- Containers
 
-    def start(self, run: str, role: str, image: str, command: Sequence[str], **settings: Any) -> Attached:
+    def start(
+        self, run: str, role: str, image: str, command: Sequence[str], **settings: Any
+    ) -> AttachedStreams:
         """Create a container, attach to it, and start it. It exits when the attachment closes, and is then
         removed.
 
@@ -193,8 +195,8 @@ class Engine:
         """
         labels = {RUN: run, **settings.pop("labels", {})}
         host = {"auto_remove": True, "log_config": {"type": "none", "config": {}}, **settings.pop("host", {})}
-        name = name_of(run, role)
-        with self.complaints(f"start the container {name}"):
+        name = resource_name(run, role)
+        with self.translate_errors(f"start the container {name}"):
             made = self.api.create_container(
                 image,
                 name=name,
@@ -209,7 +211,7 @@ class Engine:
             attached = None
             try:
                 streams = {"stdin": 1, "stdout": 1, "stderr": 1, "stream": 1}
-                attached = Attached(made, self.api.attach_socket(made, streams))
+                attached = AttachedStreams(made, self.api.attach_socket(made, streams))
                 self.api.start(made)
             except BaseException:
                 self.remove(made)
@@ -218,20 +220,20 @@ class Engine:
                 raise
         return attached
 
-    def execute(self, container: str, command: Sequence[str]) -> Attached:
+    def execute(self, container: str, command: Sequence[str]) -> AttachedStreams:
         """Start a command in a running container, and attach to it. Closing the attachment closes its
         stdin."""
-        with self.complaints(f"run {command[0]} in a container"):
+        with self.translate_errors(f"run {command[0]} in a container"):
             made = self.api.exec_create(container, list(command), stdin=True)["Id"]
-            return Attached(container, self.api.exec_start(made, socket=True))
+            return AttachedStreams(container, self.api.exec_start(made, socket=True))
 
-    def archive(self, container: str, path: str) -> tarfile.TarFile:
+    def get_archive(self, container: str, path: str) -> tarfile.TarFile:
         """Return a file or directory of the container, running or not, as a tar archive. Raises the SDK's
         errors."""
         chunks, _ = self.api.get_archive(container, path)
         return tarfile.open(fileobj=io.BytesIO(b"".join(chunks)))
 
-    def await_end(self, container: str) -> None:
+    def await_exit(self, container: str) -> None:
         """Wait until the container has stopped or does not exist."""
         try:
             self.api.wait(container)
@@ -257,7 +259,7 @@ class Engine:
         self.await_removal(container)
 
 
-class Attached:
+class AttachedStreams:
     """The standard streams of a program in a container."""
 
     def __init__(self, container: str, raw: Any) -> None:
@@ -269,16 +271,16 @@ class Attached:
         self._received = b""
         self.log: Path | None = None
         """The file to which the program's stderr is appended, if any."""
-        self.complaints = b""
+        self.stderr_tail = b""
         """The last 4 KiB of the program's stderr."""
 
     def read(self, count: int) -> bytes:
         """Read exactly `count` bytes of the program's stdout. Raises EOFError if it has ended."""
         while len(self._received) < count:
-            kind, length = _HEADER.unpack(self._exactly(_HEADER.size))
-            data = self._exactly(length)
+            kind, length = _HEADER.unpack(self._recv_exactly(_HEADER.size))
+            data = self._recv_exactly(length)
             if kind == _STDERR:
-                self._complain(data)
+                self._record_stderr(data)
             else:
                 self._received += data
         data, self._received = self._received[:count], self._received[count:]
@@ -312,11 +314,11 @@ class Attached:
         """Return a socket that two threads relay to the program's stdin and from its stdout."""
         ours, theirs = socket.socketpair()
         theirs_too = theirs.dup()
-        threading.Thread(target=self._carry_in, args=(theirs,), daemon=True).start()
-        threading.Thread(target=self._carry_out, args=(theirs_too,), daemon=True).start()
+        threading.Thread(target=self._relay_in, args=(theirs,), daemon=True).start()
+        threading.Thread(target=self._relay_out, args=(theirs_too,), daemon=True).start()
         return ours
 
-    def _carry_in(self, sock: socket.socket) -> None:
+    def _relay_in(self, sock: socket.socket) -> None:
         with sock:
             try:
                 while data := sock.recv(_CHUNK_BYTES):
@@ -325,7 +327,7 @@ class Attached:
                 pass  # reset, or the program has exited; the other thread reports it
             self.close()
 
-    def _carry_out(self, sock: socket.socket) -> None:
+    def _relay_out(self, sock: socket.socket) -> None:
         with sock:
             try:
                 while True:
@@ -337,7 +339,7 @@ class Attached:
             _shut_down(sock)
         self.end()
 
-    def _exactly(self, count: int) -> bytes:
+    def _recv_exactly(self, count: int) -> bytes:
         data = b""
         while len(data) < count:
             more = self._socket.recv(count - len(data))
@@ -346,14 +348,14 @@ class Attached:
             data += more
         return data
 
-    def _complain(self, data: bytes) -> None:
-        self.complaints = (self.complaints + data)[-4096:]
+    def _record_stderr(self, data: bytes) -> None:
+        self.stderr_tail = (self.stderr_tail + data)[-4096:]
         if self.log is not None:
             with self.log.open("ab") as file:
                 file.write(data)
 
 
-def name_of(run: str, role: str) -> str:
+def resource_name(run: str, role: str) -> str:
     """Return the name of one of a run's containers, or of its network."""
     return f"splitbrain-{run}-{role}"
 
@@ -365,7 +367,7 @@ def _shut_down(sock: socket.socket) -> None:
         pass  # the peer has already closed it
 
 
-def _unreachable(url: str, why: str) -> str:
+def _describe_unreachable(url: str, why: str) -> str:
     if "Permission denied" in why:
         return (
             f"{getpass.getuser()} may not use the Docker engine at {url}: join its group (sudo usermod -aG "

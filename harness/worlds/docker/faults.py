@@ -12,7 +12,7 @@ import fcntl
 import os
 from typing import Any
 
-FOLDER = "/faults"
+DIRECTORY = "/faults"
 """The hub's directory of notes. Each is named after a container's id, and holds a start time or is empty."""
 
 
@@ -21,21 +21,21 @@ _WIDTH = 40
 one."""
 
 
-def text(noted: bytes) -> str:
+def decode_note(noted: bytes) -> str:
     """Decode the contents of a note's file."""
     return noted.decode().rstrip()
 
 
-class Note:
+class FaultNote:
     """The fault record of one container. Opening it takes an exclusive lock, and waits for any other
     holder."""
 
     def __init__(self, container: str) -> None:
-        self._file = os.open(f"{FOLDER}/{container}", os.O_RDWR | os.O_CREAT)
+        self._file = os.open(f"{DIRECTORY}/{container}", os.O_RDWR | os.O_CREAT)
         fcntl.flock(self._file, fcntl.LOCK_EX)
 
     def read(self) -> str:
-        return text(os.pread(self._file, 100, 0))
+        return decode_note(os.pread(self._file, 100, 0))
 
     def write(self, started: str) -> None:
         """Record the start time durably and atomically, even across a power cut."""

@@ -39,7 +39,7 @@ from splitbrain.harness.worlds.disk import fuse
 from splitbrain.harness.worlds.docker import faults
 from splitbrain.harness.worlds.docker.local import EngineError, LocalEngine
 from splitbrain.harness.worlds.links import netem, reset
-from splitbrain.harness.worlds.links.bridge import Bridge, Port, shaped_by
+from splitbrain.harness.worlds.links.bridge import Bridge, Port, describe_shaper
 from splitbrain.harness.worlds.links.nft import Nftables, NftablesError
 from splitbrain.harness.worlds.links.switch import Switch
 from splitbrain.harness.worlds.node import framing
@@ -58,20 +58,22 @@ def main() -> None:
         case ["sweep"]:
             sweep()
         case ["disks"]:
-            sys.stdout.write(f"{json.dumps(fuse.missing())}\n")
+            sys.stdout.write(f"{json.dumps(fuse.why_unavailable())}\n")
         case ["probe"]:
-            sys.stdout.write(f"{json.dumps([shaped_by(), vdso.missing(), reset.missing()])}\n")
+            sys.stdout.write(
+                f"{json.dumps([describe_shaper(), vdso.why_unavailable(), reset.why_unavailable()])}\n"
+            )
         case [name]:
-            os.makedirs(faults.FOLDER)
+            os.makedirs(faults.DIRECTORY)
             LocalEngine().inspect_container(name)  # fail now if faults could not be undone later
             switch = Switch()
-            framing.serve(network(), lambda control: _keep(control, name, switch))
+            framing.serve(network_id(), lambda control: _serve_adopted(control, name, switch))
         case _:
             switch = Switch()
-            framing.serve(network(), lambda control: serve(control, switch))
+            framing.serve(network_id(), lambda control: serve(control, switch))
 
 
-def network() -> str:
+def network_id() -> str:
     """Return an identifier of the calling thread's network namespace that is unique across machines."""
     return Path("/proc/sys/kernel/random/boot_id").read_text() + os.readlink("/proc/thread-self/ns/net")
 
@@ -79,7 +81,7 @@ def network() -> str:
 def serve(control: socket.socket, switch: Switch | None = None) -> None:
     """Handle requests until the harness disconnects, then heal all links."""
     bridge: Bridge | None = None
-    while message := _received(control):
+    while message := _receive(control):
         request = json.loads(message)
         try:
             match request["op"]:
@@ -94,9 +96,9 @@ def serve(control: socket.socket, switch: Switch | None = None) -> None:
                 case "shape" if bridge is not None:
                     bridge.shape(request["shapes"])
                 case "expect" if bridge is not None:
-                    bridge.expect(request["node"])
+                    bridge.expect_restart(request["node"])
                 case "found" if bridge is not None:
-                    bridge.found(request["node"], _ports_of(request["pid"]) if request["pid"] else [])
+                    bridge.set_ports(request["node"], _find_ports(request["pid"]) if request["pid"] else [])
                 case op:
                     raise OSError(f"unknown request {op!r}")
         except (NftablesError, OSError) as error:
@@ -114,7 +116,7 @@ def serve(control: socket.socket, switch: Switch | None = None) -> None:
             sys.stderr.write(f"{error}\n")
 
 
-def _received(control: socket.socket) -> bytes:
+def _receive(control: socket.socket) -> bytes:
     """Return the next request, or b"" once the harness has disconnected, even with responses unread."""
     try:
         return control.recv(framing.MESSAGE_BYTES_MAX)
@@ -122,7 +124,7 @@ def _received(control: socket.socket) -> bytes:
         return b""
 
 
-def _ports_of(pid: int) -> list[Port]:
+def _find_ports(pid: int) -> list[Port]:
     """Return the bridge ports whose veth peers are in the process's network namespace."""
     ends = Path(f"/proc/{pid}/root/sys/class/net").glob("*/iflink")
     here = {int(path.read_text()): path.with_name("address").read_text().strip() for path in ends}
@@ -137,13 +139,13 @@ def _is_port(interface: str) -> bool:
     return os.path.exists(f"/sys/class/net/{interface}/brport")
 
 
-def _keep(control: socket.socket, name: str, switch: Switch | None = None) -> None:
+def _serve_adopted(control: socket.socket, name: str, switch: Switch | None = None) -> None:
     """Serve the harness, then restore the adopted containers and remove the hub's own container."""
     serve(control, switch)
     engine = LocalEngine()
     for attempt in range(_ATTEMPTS):
         time.sleep(_PAUSE_SECONDS * bool(attempt))
-        failed = [container for container in os.listdir(faults.FOLDER) if not _undo(engine, container)]
+        failed = [container for container in os.listdir(faults.DIRECTORY) if not _undo(engine, container)]
         if not failed:
             engine.remove_container(name)  # this kills the current process
     sys.exit(1)
@@ -152,7 +154,7 @@ def _keep(control: socket.socket, name: str, switch: Switch | None = None) -> No
 def _undo(engine: LocalEngine, container: str) -> bool:
     """Undo the container's recorded fault. Return whether that succeeded or the container no longer
     exists."""
-    note = faults.Note(container)
+    note = faults.FaultNote(container)
     try:
         if started := note.read():
             faults.undo(engine, container, started)
@@ -176,7 +178,7 @@ def sweep() -> None:
             nft.run(f"delete table bridge {_TABLE}{run}")
         except NftablesError:
             pass  # that run's hub has removed the table meanwhile
-        netem.take_down(netem.handle_of(_TABLE + run))
+        netem.remove_queues(netem.handle_for(_TABLE + run))
 
 
 if __name__ == "__main__":

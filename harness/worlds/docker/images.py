@@ -23,18 +23,17 @@ from splitbrain import ROOT
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.docker import buildkit, dockerignore
 from splitbrain.harness.worlds.docker.engine import IMAGE, Engine
-from splitbrain.harness.worlds.real import bundle as machine
-from splitbrain.harness.worlds.real import packages
+from splitbrain.harness.worlds.real import bundle, packages
 
 _OWN = "splitbrain"
 _FOREIGN = "splitbrain-with"
-_SAID_SECONDS = 2.0
+_PROGRESS_SECONDS = 2.0
 """The minimum interval between progress messages of a build."""
 
 _OWN_DOCKERFILE = f"FROM scratch\nLABEL {IMAGE}=\nCOPY programs/ /\nCOPY sources/ /\n"
 """The sources come last, so that the other layers stay cached. The label comes first, so that the partial
 images of a killed build can be found."""
-LOADING = "splitbrain.loading"
+LOADER_LABEL = "splitbrain.loading"
 """The image label that caches the dynamic loader and the library directories. Finding them takes seconds."""
 
 
@@ -51,64 +50,71 @@ class Image:
     libraries: tuple[str, ...]
     """The directories of the bundled shared libraries."""
 
-    def python(self, module: str, *arguments: str, package: str = __package__) -> list[str]:
+    def module_command(self, module: str, *arguments: str, package: str = __package__) -> list[str]:
         """Return the command that runs `main` of one of `package`'s modules with the bundled Python."""
         code = (
             f"import sys; sys.path.insert(0, {self.prefix + str(ROOT)!r}); "
             f"from {package} import {module}; {module}.main()"
         )
-        return [*self.program(code), *arguments]
+        return [*self.code_command(code), *arguments]
 
-    def program(self, code: str) -> list[str]:
+    def code_command(self, code: str) -> list[str]:
         """Return the command that runs `code` with the bundled Python, isolated from the image's own
         packages."""
-        folders = ":".join(self.prefix + folder for folder in self.libraries)
-        loading = [self.prefix + self.loader, "--library-path", folders, self.prefix + machine.python()]
+        directories = ":".join(self.prefix + directory for directory in self.libraries)
+        loading = [
+            self.prefix + self.loader,
+            "--library-path",
+            directories,
+            self.prefix + bundle.python_path(),
+        ]
         return [*loading, "-I", "-S", "-c", code]
 
 
-def own(engine: Engine, tell: Callable[[str], None]) -> Image:
+def build_default(engine: Engine, report: Callable[[str], None]) -> Image:
     """Return the default image, which has only this machine's files and this project's agent. Builds it if
     needed."""
     try:
-        sources, programs = machine.sources(), machine.programs()
-        name = f"{_OWN}:{machine.fingerprint([*programs, *sources])}"
+        sources, programs = bundle.list_sources(), bundle.list_programs()
+        name = f"{_OWN}:{bundle.fingerprint([*programs, *sources])}"
         if not engine.has_image(name):
-            loader, libraries = machine.libraries(programs)
+            loader, libraries = bundle.find_libraries(programs)
             loading = [loader, *sorted({os.path.dirname(path) for path in libraries})]
             with tempfile.TemporaryFile() as context:
                 with tarfile.open(fileobj=context, mode="w") as tar:
                     _add_text(tar, "Dockerfile", _OWN_DOCKERFILE)
-                    machine.pack(tar, "programs", [*programs, *sorted(libraries)])
-                    machine.pack(tar, "sources", sources)
-                    for folder, mode in (("tmp", 0o1777), ("root", 0o700), ("home", 0o755)):
-                        _add_folder(tar, f"programs/{folder}", mode)
-                _build(engine, name, context, tell, labels={LOADING: json.dumps(loading)})
-    except machine.Lacking as error:
+                    bundle.pack(tar, "programs", [*programs, *sorted(libraries)])
+                    bundle.pack(tar, "sources", sources)
+                    for directory, mode in (("tmp", 0o1777), ("root", 0o700), ("home", 0o755)):
+                        _add_directory(tar, f"programs/{directory}", mode)
+                _build(engine, name, context, report, labels={LOADER_LABEL: json.dumps(loading)})
+    except bundle.MissingFileError as error:
         raise SetupError(f"no image can be made from this machine's files: {error}") from error
-    loader, *folders = json.loads(engine.image(name)["Config"]["Labels"][LOADING])
-    return Image(name, "", dict(os.environ), loader, tuple(folders))
+    loader, *directories = json.loads(engine.inspect_image(name)["Config"]["Labels"][LOADER_LABEL])
+    return Image(name, "", dict(os.environ), loader, tuple(directories))
 
 
-def with_packages(engine: Engine, base: Image, names: Sequence[str], tell: Callable[[str], None]) -> Image:
+def add_packages(engine: Engine, base: Image, names: Sequence[str], report: Callable[[str], None]) -> Image:
     """Return the default image `base`, with these Python packages and their dependencies installed in it."""
     if not (files := packages.files_with_dependencies(packages.require(names))):
         return base
     paths = [path for path, _ in files]
-    name = f"{base.name}-{machine.fingerprint(paths)}"
+    name = f"{base.name}-{bundle.fingerprint(paths)}"
     if not engine.has_image(name):
         site = sysconfig.get_path("purelib")
         with tempfile.TemporaryFile() as context:
             with tarfile.open(fileobj=context, mode="w") as tar:
                 _add_text(tar, "Dockerfile", f"FROM {base.name}\nCOPY libraries/ /\nCOPY site/ {site}/\n")
-                machine.pack(tar, "libraries", sorted(machine.libraries([machine.python(), *paths])[1]))
+                bundle.pack(
+                    tar, "libraries", sorted(bundle.find_libraries([bundle.python_path(), *paths])[1])
+                )
                 for path, relative in files:
                     tar.add(os.path.realpath(path), f"site/{relative}", recursive=False)
-            _build(engine, name, context, tell)
+            _build(engine, name, context, report)
     return replace(base, name=name)
 
 
-def foreign(engine: Engine, base: Image, wanted: str, tell: Callable[[str], None]) -> Image:
+def extend_foreign(engine: Engine, base: Image, wanted: str, report: Callable[[str], None]) -> Image:
     """Return a third-party image with the files of the default image `base` added under `bundle.PREFIX`.
 
     `wanted` is an image name, or the path of a Dockerfile or its directory.
@@ -117,49 +123,49 @@ def foreign(engine: Engine, base: Image, wanted: str, tell: Callable[[str], None
     if path.is_dir() and (path / "Dockerfile").exists():
         path = path / "Dockerfile"
     if path.is_file():
-        wanted = _made_by(engine, path, tell)
+        wanted = _build_dockerfile(engine, path, report)
     elif wanted.startswith(("/", ".")) or path.name.startswith("Dockerfile"):
         raise SetupError(f"--image={wanted}: there is no such file")
     elif not engine.has_image(wanted):
-        tell(f"getting the image {wanted}")
-        engine.pull(wanted, _every(_SAID_SECONDS, tell))
-    attributes = engine.image(wanted)
+        report(f"getting the image {wanted}")
+        engine.pull(wanted, _throttle(_PROGRESS_SECONDS, report))
+    attributes = engine.inspect_image(wanted)
     name = f"{_FOREIGN}:{attributes['Id'].removeprefix('sha256:')[:12]}-{base.name.partition(':')[2]}"
     if not engine.has_image(name):
-        dockerfile = f"FROM {base.name} AS machine\nFROM {wanted}\nCOPY --from=machine / {machine.PREFIX}/\n"
+        dockerfile = f"FROM {base.name} AS machine\nFROM {wanted}\nCOPY --from=machine / {bundle.PREFIX}/\n"
         with tempfile.TemporaryFile() as context:
             with tarfile.open(fileobj=context, mode="w") as tar:
                 _add_text(tar, "Dockerfile", dockerfile)
-            _build(engine, name, context, tell)
+            _build(engine, name, context, report)
     environment = dict(pair.split("=", 1) for pair in attributes["Config"].get("Env") or ())
-    return replace(base, name=name, prefix=machine.PREFIX, environment=environment)
+    return replace(base, name=name, prefix=bundle.PREFIX, environment=environment)
 
 
-def _made_by(engine: Engine, dockerfile: Path, tell: Callable[[str], None]) -> str:
+def _build_dockerfile(engine: Engine, dockerfile: Path, report: Callable[[str], None]) -> str:
     """Build a Dockerfile and return the image's name. The engine's cache skips unchanged steps."""
     name = f"{_FOREIGN}:{hashlib.sha256(str(dockerfile.resolve()).encode()).hexdigest()[:12]}"
     try:
-        tell(f"building {dockerfile}")
-        buildkit.build(engine, name, dockerfile, _every(_SAID_SECONDS, tell))
+        report(f"building {dockerfile}")
+        buildkit.build(engine, name, dockerfile, _throttle(_PROGRESS_SECONDS, report))
     except buildkit.Unavailable as reason:
-        _build_without_buildkit(engine, name, dockerfile, tell, str(reason))
+        _build_without_buildkit(engine, name, dockerfile, report, str(reason))
     return name
 
 
 def _build_without_buildkit(
-    engine: Engine, name: str, dockerfile: Path, tell: Callable[[str], None], reason: str
+    engine: Engine, name: str, dockerfile: Path, report: Callable[[str], None], reason: str
 ) -> None:
     with tempfile.TemporaryFile() as context:
         try:
             with tarfile.open(fileobj=context, mode="w") as tar:
-                for path in dockerignore.context_files(dockerfile):
+                for path in dockerignore.list_context_files(dockerfile):
                     tar.add(dockerfile.parent / path, path, recursive=False)
         except OSError as error:
             raise SetupError(
                 f"{dockerfile} cannot be built: {error}. Files that .dockerignore lists are not read"
             ) from error
         try:
-            _build(engine, name, context, tell, dockerfile.name)
+            _build(engine, name, context, report, dockerfile.name)
         except SetupError as error:
             raise SetupError(
                 f"{str(error).rstrip()}\nBuildKit was not used, because {reason}. If {dockerfile} needs it, "
@@ -171,41 +177,41 @@ def _build(
     engine: Engine,
     name: str,
     context: IO[bytes],
-    tell: Callable[[str], None],
+    report: Callable[[str], None],
     dockerfile: str = "Dockerfile",
     labels: Mapping[str, str] | None = None,
 ) -> None:
     megabytes = context.tell() / 1e6
     context.seek(0)
-    tell(f"building the image {name}: {megabytes:.1f} MB go to the engine")
+    report(f"building the image {name}: {megabytes:.1f} MB go to the engine")
     began = time.monotonic()
-    said: list[str] = []
-    say = _every(_SAID_SECONDS, tell)
+    lines: list[str] = []
+    report_throttled = _throttle(_PROGRESS_SECONDS, report)
     error = None
     for event in engine.build(name, context, dockerfile, {IMAGE: "", **(labels or {})}):
         error = event.get("error", error)
         if line := event.get("stream", "").strip():
-            said.append(line)
-            say(line)
+            lines.append(line)
+            report_throttled(line)
     if error is not None and "no space left on device" in error:
-        raise SetupError(engine.refusal(f"build the image {name}", error))
+        raise SetupError(engine.describe_refusal(f"build the image {name}", error))
     if error is not None:
-        last = "\n".join(said[-20:])
+        last = "\n".join(lines[-20:])
         raise SetupError(f"the image {name} cannot be built: {error.strip()}\n{last}")
-    tell(f"built it in {time.monotonic() - began:.1f} s")
+    report(f"built it in {time.monotonic() - began:.1f} s")
 
 
-def _every(seconds: float, tell: Callable[[str], None]) -> Callable[[str], None]:
-    """Return a function that forwards at most one line every `seconds` to `tell`, and drops the others."""
+def _throttle(seconds: float, report: Callable[[str], None]) -> Callable[[str], None]:
+    """Return a function that forwards at most one line every `seconds` to `report`, and drops the others."""
     last = time.monotonic()
 
-    def say(line: str) -> None:
+    def report_throttled(line: str) -> None:
         nonlocal last
         if time.monotonic() - last > seconds:
             last = time.monotonic()
-            tell(line)
+            report(line)
 
-    return say
+    return report_throttled
 
 
 def _add_text(tar: tarfile.TarFile, name: str, text: str) -> None:
@@ -214,7 +220,7 @@ def _add_text(tar: tarfile.TarFile, name: str, text: str) -> None:
     tar.addfile(info, io.BytesIO(text.encode()))
 
 
-def _add_folder(tar: tarfile.TarFile, name: str, mode: int) -> None:
+def _add_directory(tar: tarfile.TarFile, name: str, mode: int) -> None:
     info = tarfile.TarInfo(name)
     info.type, info.mode = tarfile.DIRTYPE, mode
     tar.addfile(info)

@@ -30,10 +30,10 @@ _STARTING_SECONDS = 10.0
 def clean(engine: Engine) -> Iterator[str]:
     """Remove the leftovers, and yield a description of each. Also removes the images that no run or container
     uses."""
-    with engine.complaints("remove what is left of killed runs"):
+    with engine.translate_errors("remove what is left of killed runs"):
         # List the live runs last, so that a run which has just started is not taken for dead.
-        containers, networks = _containers(engine), engine.api.networks(filters={"label": RUN})
-        alive = _alive(engine)
+        containers, networks = _list_containers(engine), engine.api.networks(filters={"label": RUN})
+        alive = _find_live_runs(engine)
         for container in containers:
             if container["Labels"][RUN] not in alive:
                 if ADOPTED in container["Labels"]:
@@ -43,9 +43,11 @@ def clean(engine: Engine) -> Iterator[str]:
         for network in networks:
             if network["Labels"][RUN] not in alive and engine.remove_network(network["Id"]):
                 yield f"network {network['Name']}"
-        if engine.api.images(filters={"label": images.LOADING}):  # otherwise no run has ever used this engine
+        if engine.api.images(
+            filters={"label": images.LOADER_LABEL}
+        ):  # otherwise no run has ever used this engine
             yield from _remove_cuts(engine)
-        if not _alive(engine):
+        if not _find_live_runs(engine):
             for image in engine.api.images(filters={"label": IMAGE}):
                 named = [name for name in image["RepoTags"] or () if name != _NAMELESS]
                 for name in named or [image["Id"]]:
@@ -54,12 +56,12 @@ def clean(engine: Engine) -> Iterator[str]:
 
 
 def _remove_cuts(engine: Engine) -> Iterator[str]:
-    own = images.own(engine, lambda line: None)
+    own = images.build_default(engine, lambda line: None)
     host = {"network_mode": "host", "cap_add": ["NET_ADMIN"]}
-    sweeper = engine.start(uuid.uuid4().hex[:8], HUB, own.name, own.python("hub", "sweep"), host=host)
+    sweeper = engine.start(uuid.uuid4().hex[:8], HUB, own.name, own.module_command("hub", "sweep"), host=host)
     found = json.loads(sweeper.read_line())
     # List the live runs last, so that a run which has just added cuts is not taken for dead.
-    dead = sorted(set(found) - _alive(engine))
+    dead = sorted(set(found) - _find_live_runs(engine))
     sweeper.write(json.dumps(dead).encode() + b"\n")
     sweeper.end()
     engine.await_removal(sweeper.container)
@@ -70,14 +72,14 @@ def _undo_faults(engine: Engine, hub: str) -> Iterator[str]:
     """Restart or unpause the adopted containers that a dead hub's notes list (`faults`), and yield a line for
     each."""
     try:
-        archive = engine.archive(hub, faults.FOLDER)
+        archive = engine.get_archive(hub, faults.DIRECTORY)
     except Exception as error:
         if engine.is_not_found(error):
             return  # the hub died before it created the directory
         raise
     with archive:
         for file in filter(tarfile.TarInfo.isfile, archive):
-            started = faults.text(archive.extractfile(file).read())  # type: ignore[union-attr]
+            started = faults.decode_note(archive.extractfile(file).read())  # type: ignore[union-attr]
             container = os.path.basename(file.name)
             try:
                 if started and faults.undo(engine.api, container, started):
@@ -88,11 +90,11 @@ def _undo_faults(engine: Engine, hub: str) -> Iterator[str]:
                     raise
 
 
-def _alive(engine: Engine) -> set[str]:
+def _find_live_runs(engine: Engine) -> set[str]:
     """Return the names of the runs whose hubs are running, after waiting for hubs that are about to start."""
     while True:
         now = datetime.fromisoformat(engine.api.info()["SystemTime"]).timestamp()
-        hubs = [one for one in _containers(engine) if one["Names"][0].endswith(f"-{HUB}")]
+        hubs = [one for one in _list_containers(engine) if one["Names"][0].endswith(f"-{HUB}")]
         if not any(
             hub["State"] == "created" and 0 <= now - hub["Created"] < _STARTING_SECONDS for hub in hubs
         ):
@@ -100,6 +102,6 @@ def _alive(engine: Engine) -> set[str]:
         time.sleep(0.1)
 
 
-def _containers(engine: Engine) -> list[Any]:
+def _list_containers(engine: Engine) -> list[Any]:
     found: list[Any] = engine.api.containers(all=True, filters={"label": RUN})
     return found

@@ -38,21 +38,21 @@ class LocalEngine:
     OSError."""
 
     def inspect_container(self, container: str) -> Any:
-        return self._ask("GET", f"/containers/{container}/json")
+        return self._request("GET", f"/containers/{container}/json")
 
     def start(self, container: str) -> None:
         """Start the container, unless it is running."""
-        self._ask("POST", f"/containers/{container}/start")
+        self._request("POST", f"/containers/{container}/start")
 
     def kill(self, container: str, signal: str = "SIGKILL") -> None:
         """Send a signal to the container. With SIGKILL, wait until it has exited."""
-        self._ask("POST", f"/containers/{container}/kill?signal={signal}")
+        self._request("POST", f"/containers/{container}/kill?signal={signal}")
 
     def pause(self, container: str) -> None:
-        self._ask("POST", f"/containers/{container}/pause")
+        self._request("POST", f"/containers/{container}/pause")
 
     def unpause(self, container: str) -> None:
-        self._ask("POST", f"/containers/{container}/unpause")
+        self._request("POST", f"/containers/{container}/unpause")
 
     def watch(self, container: str) -> Callable[[], int]:
         """Start watching for the container's next exit. Return a function that waits for it and returns the
@@ -61,30 +61,30 @@ class LocalEngine:
         The exit is seen even if the container restarts right after it.
         """
         began = time.time()
-        response = self._begin("POST", f"/containers/{container}/wait", timeout=None)
+        response = self._open_response("POST", f"/containers/{container}/wait", timeout=None)
 
         def wait() -> int:
-            with _unbroken():
-                said = response.read()
-            if not said:
+            with _convert_http_errors():
+                content = response.read()
+            if not content:
                 raise ConnectionResetError("the engine has ended")
-            status: int = json.loads(said)["StatusCode"]
+            status: int = json.loads(content)["StatusCode"]
             # The engine reports 0 for a container that has already restarted.
-            return status or self._died_with(container, began)
+            return status or self._last_exit_status(container, began)
 
         return wait
 
-    def _died_with(self, container: str, since: float) -> int:
+    def _last_exit_status(self, container: str, since: float) -> int:
         """Return the status of the container's last exit after `since`, according to the engine's events."""
         filters = json.dumps({"container": [container], "event": ["die"]})
         query = urlencode({"since": f"{since:.9f}", "until": f"{time.time():.9f}", "filters": filters})
-        with self._begin("GET", f"/events?{query}") as response, _unbroken():
+        with self._open_response("GET", f"/events?{query}") as response, _convert_http_errors():
             died = [json.loads(line) for line in response.read().splitlines() if line]
         return int(died[-1]["Actor"]["Attributes"].get("exitCode", 0)) if died else 0
 
     def remove_container(self, container: str) -> None:
         """Remove the container, killing it if it is running."""
-        self._ask("DELETE", f"/containers/{container}?force=1&v=1")
+        self._request("DELETE", f"/containers/{container}?force=1&v=1")
 
     def logs(self, container: str, *, terminal: bool, since: str | None) -> Iterator[bytes]:
         """Yield the container's output until it exits, starting now or at the Unix time `since`.
@@ -93,54 +93,58 @@ class LocalEngine:
         """
         beginning = {"tail": "0"} if since is None else {"since": since}
         query = urlencode({"follow": "1", "stdout": "1", "stderr": "1", **beginning})
-        response = self._begin("GET", f"/containers/{container}/logs?{query}", timeout=None)
-        with _unbroken():
+        response = self._open_response("GET", f"/containers/{container}/logs?{query}", timeout=None)
+        with _convert_http_errors():
             if terminal:
                 while data := response.read1(_CHUNK_BYTES):
                     yield data
             else:
-                for _, data in _pieces(response):
+                for _, data in _read_frames(response):
                     yield data
 
     def exec_create(self, container: str, argv: Sequence[str], user: str) -> str:
-        order = {"Cmd": list(argv), "User": user, "AttachStdout": True, "AttachStderr": True}
-        made: str = self._ask("POST", f"/containers/{container}/exec", order)["Id"]
-        return made
+        body = {"Cmd": list(argv), "User": user, "AttachStdout": True, "AttachStderr": True}
+        exec_id: str = self._request("POST", f"/containers/{container}/exec", body)["Id"]
+        return exec_id
 
-    def exec_start(self, made: str) -> Iterator[tuple[int, bytes]]:
+    def exec_start(self, exec_id: str) -> Iterator[tuple[int, bytes]]:
         """Start a command that `exec_create` prepared, and return an iterator of (file descriptor,
         output)."""
-        return _pieces(self._begin("POST", f"/exec/{made}/start", {"Detach": False, "Tty": False}, None))
+        return _read_frames(
+            self._open_response("POST", f"/exec/{exec_id}/start", {"Detach": False, "Tty": False}, None)
+        )
 
-    def exec_inspect(self, made: str) -> Any:
-        return self._ask("GET", f"/exec/{made}/json")
+    def exec_inspect(self, exec_id: str) -> Any:
+        return self._request("GET", f"/exec/{exec_id}/json")
 
-    def _ask(self, method: str, path: str, body: Any = None, timeout: float | None = _TIMEOUT_SECONDS) -> Any:
-        response = self._begin(method, path, body, timeout)
-        with response, _unbroken():
+    def _request(
+        self, method: str, path: str, body: Any = None, timeout: float | None = _TIMEOUT_SECONDS
+    ) -> Any:
+        response = self._open_response(method, path, body, timeout)
+        with response, _convert_http_errors():
             data = response.read()
         return json.loads(data) if data else None
 
-    def _begin(
+    def _open_response(
         self, method: str, path: str, body: Any = None, timeout: float | None = _TIMEOUT_SECONDS
     ) -> http.client.HTTPResponse:
         connection = _Connection("docker", timeout=timeout)
         headers = {"Content-Type": "application/json", "Connection": "close"}
-        with _unbroken():
+        with _convert_http_errors():
             connection.request(method, path, None if body is None else json.dumps(body), headers)
             response = connection.getresponse()
         if response.status >= 400:
-            said = response.read()
+            content = response.read()
             try:
-                message = json.loads(said)["message"]
+                message = json.loads(content)["message"]
             except ValueError:
-                message = said.decode(errors="replace")
+                message = content.decode(errors="replace")
             raise EngineError(response.status, message)
         return response
 
 
 @contextmanager
-def _unbroken() -> Iterator[None]:
+def _convert_http_errors() -> Iterator[None]:
     """Convert a truncated HTTP response into an OSError, the same kind of error as for an unreachable
     engine."""
     try:
@@ -156,7 +160,7 @@ class _Connection(http.client.HTTPConnection):
         self.sock.connect(SOCKET)
 
 
-def _pieces(response: http.client.HTTPResponse) -> Iterator[tuple[int, bytes]]:
+def _read_frames(response: http.client.HTTPResponse) -> Iterator[tuple[int, bytes]]:
     while len(header := response.read(_HEADER.size)) == _HEADER.size:
         stream, length = _HEADER.unpack(header)
         yield stream, response.read(length)

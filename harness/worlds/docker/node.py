@@ -15,7 +15,7 @@ import sys
 from pathlib import Path
 
 from splitbrain.harness.worlds.node import framing, init
-from splitbrain.harness.worlds.node.power import Machine
+from splitbrain.harness.worlds.node.power import PowerAndDisk
 
 
 def main() -> None:
@@ -25,8 +25,8 @@ def main() -> None:
     os.chdir(home)
     interface = Path("/sys/class/net/eth0")
     port = int((interface / "iflink").read_text()), (interface / "address").read_text().strip()
-    damage = Machine("data") if disk else None
-    framing.serve(port, lambda control: init.serve(control, init.spawn_by_root, damage))
+    faults = PowerAndDisk("data") if disk else None
+    framing.serve(port, lambda control: init.serve(control, init.spawn_as_with_root, faults))
 
 
 if __name__ == "__main__":

@@ -13,22 +13,21 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain import ROOT
-from splitbrain.harness import worlds
 from splitbrain.harness.worlds import InjectionError, Link, SetupError, Shape, shapes
 from splitbrain.harness.worlds.docker import hub, images
-from splitbrain.harness.worlds.docker.engine import HUB, Attached, Engine, name_of
-from splitbrain.harness.worlds.links.reset import Stream
+from splitbrain.harness.worlds.docker.engine import HUB, AttachedStreams, Engine, resource_name
+from splitbrain.harness.worlds.links.reset import Connection
 from splitbrain.harness.worlds.node.framing import HarnessEnd, read_frame
 from splitbrain.harness.worlds.real import bundle, dial_guard
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
-from splitbrain.harness.worlds.real.control import Channel, numbered, shaped
-from splitbrain.harness.worlds.real.disk_faults import OnDisks
-from splitbrain.harness.worlds.real.threads import on_thread
+from splitbrain.harness.worlds.real.control import Channel, encode_shapes, number_links
+from splitbrain.harness.worlds.real.disk_faults import DiskFaultCluster
+from splitbrain.harness.worlds.real.threads import run_on_thread
 
 CAPABILITIES = shapes.KERNELS | {"commands", "clients", "users", "kill", "pause", "cut"}
 
 
-class OnEngine(OnDisks):
+class ContainerCluster(DiskFaultCluster):
     """The base class of clusters whose nodes are containers. It is bound to the event loop on which it
     boots."""
 
@@ -43,7 +42,7 @@ class OnEngine(OnDisks):
         self.run_name = run_name
         self._engine = engine
         self._own = own
-        self._attached: dict[str, Attached] = {}
+        self._attached: dict[str, AttachedStreams] = {}
         """The containers that this run created, by role."""
         self._hub: Channel | None = None
         self._hub_network = ""
@@ -58,7 +57,7 @@ class OnEngine(OnDisks):
 
     # --- Containers
 
-    def _make_folders(self) -> None:
+    def _make_directories(self) -> None:
         try:
             for node in self.nodes:
                 (self._directory / node).mkdir(parents=True, exist_ok=True)
@@ -69,8 +68,8 @@ class OnEngine(OnDisks):
         """Start the hub. It must be the first container, because `clean` takes a run without a hub for
         dead."""
         host = {"network_mode": "host", "cap_add": ["NET_ADMIN", "NET_RAW"], **host}
-        command = self._own.python("hub", *arguments)
-        end, self._hub_network = await on_thread(
+        command = self._own.module_command("hub", *arguments)
+        end, self._hub_network = await run_on_thread(
             lambda: self._start(HUB, self._own.name, command, labels=labels or {}, host=host)
         )
         self._hub = Channel(end.socket, "the hub of the docker world", lambda notice: None, lambda: None)
@@ -90,33 +89,33 @@ class OnEngine(OnDisks):
         self, role: str, image: str, command: Sequence[str], **settings: Any
     ) -> tuple[HarnessEnd, Any]:
         """Start one of the run's containers, and return the harness's end of its stream and its greeting."""
-        return self._greeted(self._attach(role, image, command, **settings), self._name(role))
+        return self._await_greeting(self._attach(role, image, command, **settings), self._name(role))
 
-    def _greeted(self, attached: Attached, name: str) -> tuple[HarnessEnd, Any]:
+    def _await_greeting(self, attached: AttachedStreams, name: str) -> tuple[HarnessEnd, Any]:
         try:
             _, greeting = read_frame(attached.read)
         except EOFError:
             attached.end()
-            words = attached.complaints.decode(errors="replace").strip()
-            raise SetupError(f"the container {name} ended at once: {words}") from None
+            stderr = attached.stderr_tail.decode(errors="replace").strip()
+            raise SetupError(f"the container {name} ended at once: {stderr}") from None
         return HarnessEnd(attached), json.loads(greeting)
 
-    def _attach(self, role: str, image: str, command: Sequence[str], **settings: Any) -> Attached:
+    def _attach(self, role: str, image: str, command: Sequence[str], **settings: Any) -> AttachedStreams:
         attached = self._engine.start(self.run_name, role, image, command, **settings)
         attached.log = self._directory / "docker.log"
         self._attached[role] = attached
         return attached
 
     def _name(self, role: str) -> str:
-        return name_of(self.run_name, role)
+        return resource_name(self.run_name, role)
 
     # --- Nodes
 
-    def _get(self, node: str, path: str) -> bytes:
+    def _read_file(self, node: str, path: str) -> bytes:
         """Return the contents of a file in the node's container. Raises FileNotFoundError."""
         try:
-            with self._engine.complaints(f"read {path} of {node}"):
-                archive = self._engine.archive(self.container(node), path)
+            with self._engine.translate_errors(f"read {path} of {node}"):
+                archive = self._engine.get_archive(self.container(node), path)
         except SetupError as error:
             if self._engine.is_not_found(error.__cause__):
                 raise FileNotFoundError(path) from None
@@ -133,29 +132,31 @@ class OnEngine(OnDisks):
     # --- Links and clients
 
     async def cut(self, links: Iterable[Link]) -> None:
-        await self._request_hub({"op": "cut", "links": numbered(links, self._index)})
+        await self._request_hub({"op": "cut", "links": number_links(links, self._index)})
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
-        await self._request_hub({"op": "shape", "shapes": shaped(links, self._index)})
+        await self._request_hub({"op": "shape", "shapes": encode_shapes(links, self._index)})
 
-    async def _reset_streams(
+    async def _reset_connections(
         self, node: str, peers: Sequence[str], spared: Sequence[int]
-    ) -> Sequence[Stream]:
-        return await on_thread(self._reset_in, node, json.dumps({"peers": peers, "spared": spared}))
+    ) -> Sequence[Connection]:
+        return await run_on_thread(
+            self._reset_from_container, node, json.dumps({"peers": peers, "spared": spared})
+        )
 
-    def _reset_in(self, node: str, order: str) -> Sequence[Stream]:
+    def _reset_from_container(self, node: str, order: str) -> Sequence[Connection]:
         """Reset connections from a temporary container in the node's network, since the node lacks
         NET_ADMIN."""
-        command = self._own.python("reset", order, package=worlds.__name__)
+        command = self._own.module_command("reset", order, package="splitbrain.harness.worlds.links")
         host = {"network_mode": f"container:{self.container(node)}", "cap_add": ["NET_ADMIN"]}
         role = f"reset-{node}"
         attached = self._attach(role, self._own.name, command, host=host)
         try:
-            found: Sequence[Stream] = json.loads(attached.read_line())
+            found: Sequence[Connection] = json.loads(attached.read_line())
             return found
         except EOFError as error:
-            words = attached.complaints.decode(errors="replace").strip().rpartition("\n")[2]
-            raise InjectionError(words) from error
+            stderr = attached.stderr_tail.decode(errors="replace").strip().rpartition("\n")[2]
+            raise InjectionError(stderr) from error
         finally:
             attached.end()
             self._engine.await_removal(attached.container)
@@ -172,12 +173,12 @@ class OnEngine(OnDisks):
         loop = asyncio.get_running_loop()
         # A process in the hub's network namespace reaches the bridge directly. Its packets are not forwarded,
         # so cuts do not affect them. A rootless or remote engine needs the relay.
-        if self._hub_network != hub.network():
-            sock = await on_thread(self._relay, self.address(node), port)
+        if self._hub_network != hub.network_id():
+            sock = await run_on_thread(self._open_relay, self.address(node), port)
         else:
-            sock = dial_guard.Inside(socket.AF_INET, socket.SOCK_STREAM)
+            sock = dial_guard.InsideSocket(socket.AF_INET, socket.SOCK_STREAM)
         try:
-            if isinstance(sock, dial_guard.Inside):
+            if isinstance(sock, dial_guard.InsideSocket):
                 sock.setblocking(False)
                 await loop.sock_connect(sock, (self.address(node), port))
             return await loop.create_connection(factory, sock=sock)
@@ -185,9 +186,9 @@ class OnEngine(OnDisks):
             sock.close()
             raise
 
-    def _relay(self, address: str, port: int) -> socket.socket:
+    def _open_relay(self, address: str, port: int) -> socket.socket:
         """Open a connection through a relay process in the hub, which can reach the bridge."""
-        stream = self._engine.execute(self._attached[HUB].container, self._own.python("relay"))
+        stream = self._engine.execute(self._attached[HUB].container, self._own.module_command("relay"))
         stream.write(f"{address} {port}\n".encode())
         answer = stream.read_line()
         if answer.strip():
@@ -196,27 +197,27 @@ class OnEngine(OnDisks):
         return stream.as_socket()
 
     async def _start_client_host(self, at: str | None) -> ClientHost:
-        attached = await on_thread(self._start_clients, at)
-        return await ClientHost.on(attached.as_socket(), self._directory / "clients.log")
+        attached = await run_on_thread(self._start_clients, at)
+        return await ClientHost.from_socket(attached.as_socket(), self._directory / "clients.log")
 
-    def _names(self) -> dict[str, str]:
+    def _extra_hosts(self) -> dict[str, str]:
         """Return the extra /etc/hosts entries for clients, beyond what Docker's DNS resolves."""
         return {}
 
-    def _start_clients(self, at: str | None) -> Attached:
+    def _start_clients(self, at: str | None) -> AttachedStreams:
         """Start a client host container. It mounts this machine's libraries, since a client may import any of
         them."""
         role = "clients" if at is None else f"clients-at-{at}"
         if role in self._attached:  # an earlier one has exited; its name is free once it is removed
             self._engine.await_removal(self._attached[role].container)
         if at is None:
-            host: dict[str, Any] = {"network_mode": self._network, "extra_hosts": self._names()}
+            host: dict[str, Any] = {"network_mode": self._network, "extra_hosts": self._extra_hosts()}
         else:
             host = {"network_mode": f"container:{self.container(at)}"}
         # Mounting the run's directory fails on a remote engine, whose /usr would be the wrong one.
         host["mounts"] = [
             {"Type": "bind", "Source": path, "Target": path, "ReadOnly": True}
-            for path in [*bundle.folders_of_libraries(), str(self._directory)]
+            for path in [*bundle.list_library_directories(), str(self._directory)]
         ]
         try:
             attached = self._attach(

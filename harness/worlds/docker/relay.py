@@ -36,8 +36,8 @@ def _relay() -> None:
         return
     os.write(1, b"\n")
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    threading.Thread(target=_carry_in, args=(sock,), daemon=True).start()
-    _carry_out(sock, 1)
+    threading.Thread(target=_relay_in, args=(sock,), daemon=True).start()
+    _relay_out(sock, 1)
 
 
 def _host_clients() -> None:
@@ -47,13 +47,13 @@ def _host_clients() -> None:
     # Redirect stdout, so that a client's prints cannot corrupt the responses.
     outlet = os.dup(1)
     os.dup2(2, 1)
-    threading.Thread(target=_carry_in, args=(ours,), daemon=True).start()
-    threading.Thread(target=_carry_out, args=(ours, outlet), daemon=True).start()
+    threading.Thread(target=_relay_in, args=(ours,), daemon=True).start()
+    threading.Thread(target=_relay_out, args=(ours, outlet), daemon=True).start()
     sys.argv[1:] = [str(theirs.detach())]
     client_host.main()
 
 
-def _carry_in(sock: socket.socket) -> None:
+def _relay_in(sock: socket.socket) -> None:
     try:
         while data := os.read(0, _CHUNK_BYTES):
             sock.sendall(data)
@@ -62,7 +62,7 @@ def _carry_in(sock: socket.socket) -> None:
     sock.shutdown(socket.SHUT_WR)
 
 
-def _carry_out(sock: socket.socket, outlet: int) -> None:
+def _relay_out(sock: socket.socket, outlet: int) -> None:
     try:
         while data := sock.recv(_CHUNK_BYTES):
             while data:

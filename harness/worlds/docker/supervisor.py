@@ -27,7 +27,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any, NoReturn
 
-from splitbrain.harness.worlds.docker.faults import Note
+from splitbrain.harness.worlds.docker.faults import FaultNote
 from splitbrain.harness.worlds.docker.local import EngineError, LocalEngine
 from splitbrain.harness.worlds.node import framing
 
@@ -46,7 +46,7 @@ class Refused(Exception):
 
 def main() -> None:
     container = sys.argv[1]
-    note = Note(container)
+    note = FaultNote(container)
     framing.serve(None, lambda control: serve(control, _Container(container, note, control)))
 
 
@@ -68,12 +68,12 @@ def serve(control: socket.socket, container: _Container) -> NoReturn:
 
 
 class _Container:
-    def __init__(self, name: str, note: Note, control: socket.socket) -> None:
+    def __init__(self, name: str, note: FaultNote, control: socket.socket) -> None:
         self._name = name
         self._note = note
         self._control = control
         self._engine = LocalEngine()
-        self._life: threading.Thread | None = None
+        self._follower: threading.Thread | None = None
         """The thread that copies the container's output to the log, and then reports its exit."""
         self._asked = False
         """Whether the harness requested the container's exit."""
@@ -94,32 +94,34 @@ class _Container:
             case "spawn":
                 self._run(request, fds)
             case "terminate":
-                self._end(self._engine.inspect_container(self._name)["Config"].get("StopSignal") or "SIGTERM")
+                self._send_signal(
+                    self._engine.inspect_container(self._name)["Config"].get("StopSignal") or "SIGTERM"
+                )
             case "kill" if "id" in request:
                 self._kill_command(request["id"])
             case "kill":
-                self._end("SIGKILL")
-                if self._life is not None:
-                    self._life.join()
+                self._send_signal("SIGKILL")
+                if self._follower is not None:
+                    self._follower.join()
             case "pause":
-                state = self._state()
+                state = self._inspect_state()
                 if not state["Paused"]:
                     self._note.write(state["StartedAt"])
                     self._engine.pause(self._name)
             case "resume":
-                if self._state()["Paused"]:
+                if self._inspect_state()["Paused"]:
                     self._engine.unpause(self._name)
                     self._note.clear()
             case op:
                 raise Refused(f"unknown request {op!r}")
 
-    def _state(self) -> Any:
+    def _inspect_state(self) -> Any:
         return self._engine.inspect_container(self._name)["State"]
 
     # --- The container's main process
 
     def _start(self, number: int, log: int) -> None:
-        state = self._state()
+        state = self._inspect_state()
         if self._asked and state["Running"]:
             raise Refused(
                 "the harness had stopped it, and another tool has restarted it: turn that tool off during a "
@@ -131,11 +133,11 @@ class _Container:
         self._asked = False
         container, end = self._engine.inspect_container(self._name), self._engine.watch(self._name)
         life = (number, os.dup(log), container, end)
-        self._life = threading.Thread(target=self._follow, args=life, daemon=True)
-        self._life.start()
+        self._follower = threading.Thread(target=self._follow, args=life, daemon=True)
+        self._follower.start()
 
-    def _end(self, signal_name: str) -> None:
-        state = self._state()
+    def _send_signal(self, signal_name: str) -> None:
+        state = self._inspect_state()
         if not state["Running"]:
             return
         self._asked = True
@@ -155,13 +157,13 @@ class _Container:
         except (EngineError, OSError) as error:
             _write(log, f"(nothing can be heard of this container: {error})\n".encode())
         self._ended_at = f"{time.time():.9f}"
-        status = self._status(end)
+        status = self._await_status(end)
         os.close(log)
         # Record crashes too: the container was running when it was adopted, so it must be restarted.
         self._note.write(container["State"]["StartedAt"])
-        self._tell_end(number, status, self._asked)
+        self._report_exit(number, status, self._asked)
 
-    def _status(self, end: Callable[[], int]) -> int:
+    def _await_status(self, end: Callable[[], int]) -> int:
         """Wait for the container's exit status, retrying if the engine restarts meanwhile."""
         while True:
             try:
@@ -179,23 +181,23 @@ class _Container:
 
     def _run(self, request: dict[str, Any], fds: list[int]) -> None:
         try:
-            made = self._engine.exec_create(self._name, request["argv"], request["user"] or "0")
-            output = self._engine.exec_start(made)
+            exec_id = self._engine.exec_create(self._name, request["argv"], request["user"] or "0")
+            output = self._engine.exec_start(exec_id)
         except EngineError as error:
             if error.status_code != _CONFLICT:
                 raise
             # A paused or stopped container runs nothing. Report that as `ssh` would, not as a caller's error.
             _write(fds[1], f"{error}\n".encode())
-            self._tell_end(request["id"], _UNREACHABLE, asked=False)
+            self._report_exit(request["id"], _UNREACHABLE, asked=False)
             return
-        while not (state := self._engine.exec_inspect(made))["Pid"] and state["ExitCode"] is None:
+        while not (state := self._engine.exec_inspect(exec_id))["Pid"] and state["ExitCode"] is None:
             time.sleep(_POLL_SECONDS)
         if not state["Pid"] and state["ExitCode"] in _CANNOT_START:
             raise Refused(b"".join(data for _, data in output).decode(errors="replace").strip())
         self._commands[request["id"]] = state["Pid"]
         outlets = {1: os.dup(fds[0]), 2: os.dup(fds[1])}
         threading.Thread(
-            target=self._await_command, args=(request["id"], made, output, outlets), daemon=True
+            target=self._await_command, args=(request["id"], exec_id, output, outlets), daemon=True
         ).start()
 
     def _kill_command(self, number: int) -> None:
@@ -206,22 +208,22 @@ class _Container:
             pass  # it has just exited
 
     def _await_command(
-        self, number: int, made: str, output: Iterator[tuple[int, bytes]], outlets: dict[int, int]
+        self, number: int, exec_id: str, output: Iterator[tuple[int, bytes]], outlets: dict[int, int]
     ) -> None:
         for stream, data in output:
             _write(outlets[stream], data)
-        while (status := self._engine.exec_inspect(made)["ExitCode"]) is None:
+        while (status := self._engine.exec_inspect(exec_id)["ExitCode"]) is None:
             time.sleep(_POLL_SECONDS)
         for outlet in outlets.values():
             os.close(outlet)
         del self._commands[number]
-        self._tell_end(number, status, asked=False)
+        self._report_exit(number, status, asked=False)
 
-    def _tell_end(self, number: int, status: int, asked: bool) -> None:
-        self.send({"ended": number, "status": _wait_status(status), "asked": asked, "left": []})
+    def _report_exit(self, number: int, status: int, asked: bool) -> None:
+        self.send({"ended": number, "status": _to_wait_status(status), "asked": asked, "left": []})
 
 
-def _wait_status(status: int) -> int:
+def _to_wait_status(status: int) -> int:
     """Convert the engine's exit code, which is 128 + N after signal N, to a wait(2) status."""
     return status - 128 if status - 128 in signal.valid_signals() else status << 8
 

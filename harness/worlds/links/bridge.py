@@ -24,7 +24,7 @@ from typing import Any, NamedTuple
 
 from splitbrain.harness.worlds.links import netem
 from splitbrain.harness.worlds.links.nft import Nftables, NftablesError
-from splitbrain.harness.worlds.links.switch import Switch, Way
+from splitbrain.harness.worlds.links.switch import Route, Switch
 
 Link = tuple[int, int]
 """A directed link: the numbers of the sending and the receiving node."""
@@ -32,10 +32,10 @@ Shapes = Sequence[tuple[Mapping[str, Any], Sequence[Link]]]
 """Each shape, as the fields of `worlds.Shape`, and the links that have it."""
 
 
-def shaped_by() -> str:
+def describe_shaper() -> str:
     """Return "netem", or the fallback and the reason for it. Call this only in a private network
     namespace."""
-    missing = netem.missing()
+    missing = netem.why_unavailable()
     return "netem" if missing is None else f"splitbrain's own switch, since {missing}"
 
 
@@ -56,7 +56,7 @@ class Bridge:
         Raises OSError if libnftables is missing, and NftablesError if the kernel refuses bridge rules.
         """
         self._table = f"bridge {table}"
-        self._handle = netem.handle_of(table)
+        self._handle = netem.handle_for(table)
         self._ports = list(ports)
         self._cut: Sequence[Link] = ()
         self._shapes: Shapes = ()
@@ -90,12 +90,12 @@ class Bridge:
         changed."""
         before, self._cut = self._cut, [(sender, receiver) for sender, receiver in links]
         try:
-            self._apply()
+            self._apply_rules()
         except NftablesError:
             self._cut = before
             raise
         if self._queues is None:
-            self._carry()
+            self._update_switch()
 
     def shape(self, shapes: Shapes) -> None:
         """Apply `shapes`, and unshape all other links.
@@ -103,22 +103,22 @@ class Bridge:
         During the change packets may be duplicated, and only queued ones are lost. Raises NftablesError or
         OSError, after which the state of the links is unknown.
         """
-        self._queues = self._queue(shapes)
+        self._queues = self._install_queues(shapes)
         self._shapes = shapes
         if self._queues is None:
-            self._carry()
-        self._apply()
+            self._update_switch()
+        self._apply_rules()
         if self._queues is not None and self._switch is not None:
-            self._switch.carry([])
+            self._switch.configure([])
 
-    def expect(self, node: int) -> None:
-        """Announce that the node is about to start with new ports, which are blocked until `found`."""
+    def expect_restart(self, node: int) -> None:
+        """Announce that the node is about to start with new ports, which are blocked until `set_ports`."""
         if not self._expected:
             self._known = {name for _, name in socket.if_nameindex()}
         self._expected.add(node)
-        self._apply()
+        self._apply_rules()
 
-    def found(self, node: int, ports: Sequence[Port]) -> None:
+    def set_ports(self, node: int, ports: Sequence[Port]) -> None:
         """Record the new ports of a node, and apply the current cuts and shapes to them."""
         self._ports[node] = ports
         self._known.update(port.name for port in ports)
@@ -128,52 +128,52 @@ class Bridge:
     def remove(self) -> None:
         """Remove all rules and queues. Raises NftablesError or OSError if they were already gone."""
         if self._queues:
-            netem.take_down(self._handle)
+            netem.remove_queues(self._handle)
         try:
             self._nft.run(f"delete table {self._table}")
         finally:
             if self._switch is not None:
-                self._switch.carry([])
+                self._switch.configure([])
 
     # --- Shaping, by netem or by the switch
 
-    def _queue(self, shapes: Shapes) -> Mapping[tuple[str, str, str], str] | None:
+    def _install_queues(self, shapes: Shapes) -> Mapping[tuple[str, str, str], str] | None:
         """Install netem queues for the shapes and return them, or return None if netem cannot be used."""
         if not shapes:
             if self._queues:
-                netem.take_down(self._handle)
+                netem.remove_queues(self._handle)
             return {}
         there = {name for _, name in socket.if_nameindex()}  # a port disappears with its node's network
         queues = netem.Queues(self._handle)
         chosen = {
-            (port, end, shape["protocol"]): queues.of(end, shape, port)
+            (port, end, shape["protocol"]): queues.add(end, shape, port)
             for shape, links in shapes
-            for port, _, end in self._ways(links)
+            for port, _, end in self._routes(links)
             if end in there
         }
         if self._has_netem is None and chosen:
-            self._has_netem = netem.works(next(iter(queues.interfaces)))
+            self._has_netem = netem.is_supported_on(next(iter(queues.interfaces)))
         if not self._has_netem:
             return None
         try:
-            queues.put_up()
+            queues.install()
         except OSError:
             return None  # netem may refuse some combinations of shapes on one port
         return chosen
 
-    def _carry(self) -> None:
+    def _update_switch(self) -> None:
         """Have the switch forward the links that are shaped and not cut."""
         if self._switch is None:
             self._switch = Switch()
         cut = set(self._cut)
-        self._switch.carry(
+        self._switch.configure(
             [
-                (shape, self._ways([link for link in links if tuple(link) not in cut]))
+                (shape, self._routes([link for link in links if tuple(link) not in cut]))
                 for shape, links in self._shapes
             ]
         )
 
-    def _ways(self, links: Sequence[Link]) -> list[Way]:
+    def _routes(self, links: Sequence[Link]) -> list[Route]:
         return [
             (port.name, end.address, end.name)
             for sender, receiver in links
@@ -183,18 +183,18 @@ class Bridge:
 
     # --- The rules
 
-    def _apply(self) -> None:
+    def _apply_rules(self) -> None:
         commands = "".join(f"flush chain {self._table} {name}\n" for name in ("carried", "queued", "new"))
         commands += f"flush set {self._table} cut\n"
-        if pairs := _pairs(self._ways(self._cut)):
+        if pairs := _format_port_pairs(self._routes(self._cut)):
             commands += f"add element {self._table} cut {{ {pairs} }}\n"
         if self._queues is None:
             for protocol in sorted({shape["protocol"] for shape, _ in self._shapes}):
                 links = [
                     link for shape, some in self._shapes if shape["protocol"] == protocol for link in some
                 ]
-                if pairs := _pairs(self._ways(links)):
-                    rule = f"{_spoken(protocol)} iifname . oifname {{ {pairs} }} drop"
+                if pairs := _format_port_pairs(self._routes(links)):
+                    rule = f"{_protocol_match(protocol)} iifname . oifname {{ {pairs} }} drop"
                     commands += f"add rule {self._table} carried {rule}\n"
         for protocol in sorted({protocol for _, _, protocol in self._queues or ()}):
             queues = [
@@ -203,7 +203,7 @@ class Bridge:
                 if spoken == protocol
             ]
             choose = f"meta priority set iifname . oifname map {{ {', '.join(queues)} }}"
-            commands += f"add rule {self._table} queued {_spoken(protocol)} {choose}\n"
+            commands += f"add rule {self._table} queued {_protocol_match(protocol)} {choose}\n"
         if self._expected and (self._cut or self._shapes):
             known = ", ".join(f'"{port}"' for port in sorted(self._known))
             for way in ("iifname", "oifname"):
@@ -211,11 +211,11 @@ class Bridge:
         self._nft.run(commands)
 
 
-def _pairs(ways: Sequence[Way]) -> str:
+def _format_port_pairs(routes: Sequence[Route]) -> str:
     """Format the routes as the elements of an nftables set of (input port, output port)."""
-    return ", ".join(f'"{port}" . "{end}"' for port, _, end in ways)
+    return ", ".join(f'"{port}" . "{end}"' for port, _, end in routes)
 
 
-def _spoken(protocol: str) -> str:
+def _protocol_match(protocol: str) -> str:
     """Return the nftables match expression for a protocol, or "" to match all packets."""
     return f"meta l4proto {protocol}" if protocol else ""

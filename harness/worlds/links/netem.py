@@ -30,51 +30,52 @@ _PACKETS_MAX = 100_000
 _PACKETS_MIN, _PACKET_BYTES = 10, 1500
 """The smallest queue of a rate-limited link, and the assumed packet size: netem counts packets, not bytes."""
 _ANY_RATE = "100gbit"
-_CHANCES = 4096
+_TABLE_ENTRIES = 4096
 """The number of entries in a delay distribution table. The kernel draws one for each packet."""
 _DEVIATIONS, _UNIT = 4, 8192
 """The range of a distribution table in standard deviations, and the table value of one deviation."""
 
 
-def missing() -> str | None:
+def why_unavailable() -> str | None:
     """Return why netem is unavailable, or None. This tests on `lo`, so the network namespace must be
     private."""
     if shutil.which("tc") is None:
         return "tc (package iproute2) is not installed"
-    return None if works("lo") else "the kernel has no netem"
+    return None if is_supported_on("lo") else "the kernel has no netem"
 
 
-def works(interface: str) -> bool:
+def is_supported_on(interface: str) -> bool:
     """Return whether a netem queue can be installed on the interface."""
-    queues = Queues(handle_of("try"))
-    queues.of(interface, {"latency_ms": 1.0}, "")
+    queues = Queues(handle_for("try"))
+    queues.add(interface, {"latency_ms": 1.0}, "")
     try:
-        queues.put_up()
+        queues.install()
     except OSError:
         return False
-    take_down(queues.handle)
+    remove_queues(queues.handle)
     return True
 
 
-def handle_of(name: str) -> str:
+def handle_for(name: str) -> str:
     """Return the qdisc handle that is derived from `name`. It identifies the queues for later removal."""
     return f"{zlib.crc32(name.encode()) % 0x7FFF + 1:x}"
 
 
-def ordinary(handle: str) -> str:
+def default_class(handle: str) -> str:
     """Return the class id of the default queue, which does not shape."""
     return f"{handle}:1"
 
 
 class Queues:
-    """A set of netem queues for one or more interfaces, built with `of` and then installed with `put_up`."""
+    """A set of netem queues for one or more interfaces, built with `add` and then installed with
+    `install`."""
 
     def __init__(self, handle: str) -> None:
         self.handle = handle
         self.interfaces: dict[str, list[tuple[Shape, str]]] = {}
         """The queues of each interface, as (shape, link). The link is "" for a shared queue."""
 
-    def of(self, interface: str, fields: Mapping[str, Any], link: str) -> str:
+    def add(self, interface: str, fields: Mapping[str, Any], link: str) -> str:
         """Return the class id of the interface's queue for a shape, adding the queue if it is new.
 
         `fields` are those of `worlds.Shape`. `link` distinguishes the links that use the same interface.
@@ -86,16 +87,16 @@ class Queues:
             shapes.append(wanted)
         return f"{self.handle}:{shapes.index(wanted) + 2:x}"
 
-    def put_up(self, filters: Sequence[str] = ()) -> None:
+    def install(self, filters: Sequence[str] = ()) -> None:
         """Install the queues, replacing all others with this handle. `filters` are additional `tc` commands.
 
         Raises OSError, after which nothing is shaped.
         """
-        take_down(self.handle)
+        remove_queues(self.handle)
         try:
-            _tc([*self._commands(), *filters])
+            _run_tc([*self._commands(), *filters])
         except OSError:
-            take_down(self.handle)
+            remove_queues(self.handle)
             raise
 
     def _commands(self) -> Iterator[str]:
@@ -105,76 +106,78 @@ class Queues:
             add = f"qdisc add dev {interface}"
             bands = f"bands {len(shapes) + 1} priomap {' '.join(['0'] * 16)}"
             yield f"{add} root handle {self.handle}: prio {bands}"
-            yield f"{add} parent {ordinary(self.handle)} pfifo limit {_PACKETS_MAX}"
+            yield f"{add} parent {default_class(self.handle)} pfifo limit {_PACKETS_MAX}"
             for number, (shape, _) in enumerate(shapes, 2):
-                yield f"{add} parent {self.handle}:{number:x} netem {_words(shape)}"
+                yield f"{add} parent {self.handle}:{number:x} netem {_netem_arguments(shape)}"
 
 
-def take_down(handle: str) -> None:
+def remove_queues(handle: str) -> None:
     """Remove the queues with this handle from all interfaces. Raises OSError."""
-    while interfaces := _interfaces(handle):
+    while interfaces := _find_interfaces(handle):
         try:
-            _tc([f"qdisc del dev {interface} root" for interface in sorted(interfaces)])
+            _run_tc([f"qdisc del dev {interface} root" for interface in sorted(interfaces)])
         except OSError:
-            if _interfaces(handle) == interfaces:  # retry only if an interface vanished meanwhile
+            if _find_interfaces(handle) == interfaces:  # retry only if an interface vanished meanwhile
                 raise
 
 
-def _interfaces(handle: str) -> set[str]:
+def _find_interfaces(handle: str) -> set[str]:
     """Return the interfaces that have a queue with this handle."""
     if shutil.which("tc") is None:
         return set()
-    said = subprocess.run(["tc", "-json", "qdisc", "show"], capture_output=True, check=False).stdout
-    return {one["dev"] for one in json.loads(said or b"[]") if one["handle"] == f"{handle}:"}
+    output = subprocess.run(["tc", "-json", "qdisc", "show"], capture_output=True, check=False).stdout
+    return {one["dev"] for one in json.loads(output or b"[]") if one["handle"] == f"{handle}:"}
 
 
-def _words(shape: Shape) -> str:
+def _netem_arguments(shape: Shape) -> str:
     """Return the netem arguments for a shape. Raises OSError for a combination that netem cannot do.
 
     netem draws each impairment independently, so a packet may be both late and duplicated.
     """
-    limit, words = _PACKETS_MAX, f"loss {shape.lost:.4%} duplicate {shape.twice:.4%}"
+    limit, arguments = _PACKETS_MAX, f"loss {shape.lost:.4%} duplicate {shape.twice:.4%}"
     if shape.corrupted:
-        words += f" corrupt {shape.corrupted:.4%}"
+        arguments += f" corrupt {shape.corrupted:.4%}"
     late = shape.late if shape.delay_ms_max else 0.0
     if (shape.rate_kbit or shape.jitter_ms) and (late or shape.twice):
         raise OSError("netem lets nothing overtake where a link has a rate, or jitter in order")
     if late:
         # netem accepts a distribution table only with a nonzero delay.
         deviation = shape.delay_ms_max / _DEVIATIONS
-        words += f" delay {max(shape.latency_ms, 0.001):.3f}ms {deviation:.3f}ms distribution {_table(late)}"
+        arguments += (
+            f" delay {max(shape.latency_ms, 0.001):.3f}ms {deviation:.3f}ms distribution {_table_name(late)}"
+        )
     elif shape.jitter_ms:
         half = shape.jitter_ms / 2  # without a table, the delay is uniform within +/- half
-        words += f" delay {shape.latency_ms + half:.3f}ms {half:.3f}ms"
+        arguments += f" delay {shape.latency_ms + half:.3f}ms {half:.3f}ms"
     elif shape.latency_ms:
-        words += f" delay {shape.latency_ms:.3f}ms"
+        arguments += f" delay {shape.latency_ms:.3f}ms"
     if shape.rate_kbit:
         waiting_seconds = QUEUE_SECONDS + (shape.latency_ms + shape.jitter_ms) / 1000
         limit = max(_PACKETS_MIN, round(shape.rate_kbit * 1000 / 8 / _PACKET_BYTES * waiting_seconds))
-        words += f" rate {shape.rate_kbit:.3f}kbit"
+        arguments += f" rate {shape.rate_kbit:.3f}kbit"
     elif shape.jitter_ms:
-        words += f" rate {_ANY_RATE}"  # netem preserves packet order only if a rate is set
-    return f"limit {limit} {words}"
+        arguments += f" rate {_ANY_RATE}"  # netem preserves packet order only if a rate is set
+    return f"limit {limit} {arguments}"
 
 
-def _table(late: float) -> str:
+def _table_name(late: float) -> str:
     """Return the name of the delay table in which the fraction `late` of packets has a uniform delay."""
-    return f"late{round(late * _CHANCES)}"
+    return f"late{round(late * _TABLE_ENTRIES)}"
 
 
-def _tc(commands: Sequence[str]) -> None:
+def _run_tc(commands: Sequence[str]) -> None:
     if not commands:
         return
     text = "\n".join(commands) + "\n"
-    with tempfile.TemporaryDirectory() as folder:
+    with tempfile.TemporaryDirectory() as directory:
         for name, number in set(re.findall(r"distribution (late(\d+))", text)):
             late = int(number)
-            delays = [_DEVIATIONS * _UNIT * i // late for i in range(late)] + [0] * (_CHANCES - late)
-            Path(folder, f"{name}.dist").write_text("\n".join(map(str, delays)))
+            delays = [_DEVIATIONS * _UNIT * i // late for i in range(late)] + [0] * (_TABLE_ENTRIES - late)
+            Path(directory, f"{name}.dist").write_text("\n".join(map(str, delays)))
         done = subprocess.run(
             ["tc", "-batch", "-"],
             input=text,
-            env={**os.environ, "TC_LIB_DIR": folder},
+            env={**os.environ, "TC_LIB_DIR": directory},
             capture_output=True,
             text=True,
             check=False,

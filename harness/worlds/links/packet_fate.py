@@ -1,6 +1,6 @@
 """Decides what happens to each packet on a shaped link, for kernels without netem.
 
-`links.switch` and `ssh.nfqueue` then hold the packets in user space, and both use `Passage`.
+`links.switch` and `ssh.nfqueue` then hold the packets in user space, and both use `LinkModel`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ class Arrival(NamedTuple):
     damaged: bool = False
 
 
-class Passage:
+class LinkModel:
     """A model of one shaped link, which decides when and whether each packet arrives."""
 
     def __init__(self, shape: Shape) -> None:
@@ -28,10 +28,10 @@ class Passage:
         self._last = 0.0
         """The arrival time of the latest packet."""
 
-    def arrivals(self, size: int, now: float) -> list[Arrival]:
+    def draw_arrivals(self, size: int, now: float) -> list[Arrival]:
         """Draw the arrivals of a packet of `size` bytes that is sent at `now`."""
-        shape, luck = self.shape, random.random()
-        if luck < shape.lost:
+        shape, roll = self.shape, random.random()
+        if roll < shape.lost:
             return []
         passed = now
         if shape.rate_kbit:
@@ -41,17 +41,17 @@ class Passage:
         due = passed + shape.latency_ms / 1000
         if shape.jitter_ms:
             due = self._last = max(due + random.random() * shape.jitter_ms / 1000, self._last)
-        luck -= shape.lost
-        if luck < shape.corrupted:
+        roll -= shape.lost
+        if roll < shape.corrupted:
             return [Arrival(due, damaged=True)]
-        luck -= shape.corrupted
-        if luck >= shape.twice + shape.late:
+        roll -= shape.corrupted
+        if roll >= shape.twice + shape.late:
             return [Arrival(due)]
         later = Arrival(due + random.random() * shape.delay_ms_max / 1000)
-        return [Arrival(due), later] if luck < shape.twice else [later]
+        return [Arrival(due), later] if roll < shape.twice else [later]
 
 
-def damaged(packet: bytes, transport: int) -> bytes | None:
+def flip_bit(packet: bytes, transport: int) -> bytes | None:
     """Return the packet with one bit flipped, so that its checksum fails, or None if it has no payload.
 
     `transport` is the offset of the TCP or UDP header. Its first 8 bytes are left intact: they include UDP's

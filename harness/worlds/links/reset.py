@@ -23,19 +23,19 @@ _REQUEST, _ACKNOWLEDGE, _DUMP = 0x1, 0x4, 0x300
 _ERROR, _DONE = 2, 3
 _HEADER = struct.Struct("=IHHII")
 _ASKED = struct.Struct("=BBBxI")
-_STANDING = sum(1 << state for state in (1, 4, 5, 8))
+_OPEN_STATES = sum(1 << state for state in (1, 4, 5, 8))
 """The mask of the established and half-closed states in tcp_states.h."""
 _ID = slice(4, 52)
 """The socket id within an inet_diag message: ports, addresses, interface and cookie."""
 _ANSWER_BYTES = 1 << 16
-_FOUR = bytes(10) + b"\xff\xff"
+_IPV4_PREFIX = bytes(10) + b"\xff\xff"
 """The prefix of IPv4-mapped IPv6 addresses."""
 
 
-RESETS = frozenset({"resets"})
+RESET_CAPABILITIES = frozenset({"resets"})
 """The capability of worlds whose kernels can destroy sockets."""
 
-Stream = tuple[tuple[str, int], tuple[str, int]]
+Connection = tuple[tuple[str, int], tuple[str, int]]
 """A TCP connection as its two (address, port) endpoints, sorted so that both ends report the same value."""
 
 
@@ -47,25 +47,25 @@ def main() -> None:
     sys.stdout.write(json.dumps(found) + "\n")
 
 
-def reset(peers: Collection[str], spared: Collection[int] = ()) -> list[Stream]:
+def reset(peers: Collection[str], spared: Collection[int] = ()) -> list[Connection]:
     """Reset the connections between the calling thread's network namespace and `peers`, and return them.
 
     Connections with a port in `spared`, at either end, are left alone. Raises OSError if the kernel refuses.
     """
-    wanted, spared_ports = {_packed(peer) for peer in peers}, set(spared)
-    found: list[Stream] = []
+    wanted, spared_ports = {_pack_address(peer) for peer in peers}, set(spared)
+    found: list[Connection] = []
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
         for family in (socket.AF_INET, socket.AF_INET6):
-            for stream in list(_standing(kernel, family)):
-                ports = struct.unpack_from("!HH", stream)
-                here, there = (_comparable(family, stream[start : start + 16]) for start in (4, 20))
-                if there in wanted and spared_ports.isdisjoint(ports) and _destroy(kernel, family, stream):
-                    one, other = sorted(zip(map(_in_words, (here, there)), ports, strict=True))
+            for socket_id in list(_list_connections(kernel, family)):
+                ports = struct.unpack_from("!HH", socket_id)
+                here, there = (_to_ipv6_form(family, socket_id[start : start + 16]) for start in (4, 20))
+                if there in wanted and spared_ports.isdisjoint(ports) and _destroy(kernel, family, socket_id):
+                    one, other = sorted(zip(map(_format_address, (here, there)), ports, strict=True))
                     found.append((one, other))
     return found
 
 
-def missing() -> str | None:
+def why_unavailable() -> str | None:
     """Return why connections cannot be reset here, or None if they can. The test resets nothing."""
     try:
         with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_SOCK_DIAG) as kernel:
@@ -75,61 +75,61 @@ def missing() -> str | None:
     return None
 
 
-def _standing(kernel: socket.socket, family: int) -> Iterator[bytes]:
+def _list_connections(kernel: socket.socket, family: int) -> Iterator[bytes]:
     """Yield the socket id of each established or half-closed connection."""
-    _ask(kernel, _BY_FAMILY, _DUMP, family, bytes(48))
+    _send_request(kernel, _BY_FAMILY, _DUMP, family, bytes(48))
     while True:
-        answer = kernel.recv(_ANSWER_BYTES)
-        while answer:
-            length, kind, *_ = _HEADER.unpack_from(answer)
+        response = kernel.recv(_ANSWER_BYTES)
+        while response:
+            length, kind, *_ = _HEADER.unpack_from(response)
             if kind == _DONE:
                 return
             if kind == _ERROR:
-                _raise(answer)
-            yield answer[_HEADER.size : length][_ID]
-            answer = answer[length + 3 & ~3 :]
+                _raise_on_error(response)
+            yield response[_HEADER.size : length][_ID]
+            response = response[length + 3 & ~3 :]
 
 
-def _destroy(kernel: socket.socket, family: int, stream: bytes) -> bool:
+def _destroy(kernel: socket.socket, family: int, socket_id: bytes) -> bool:
     """Destroy the socket with this id, and return whether it still existed."""
-    _ask(kernel, _DESTROY, _ACKNOWLEDGE, family, stream)
+    _send_request(kernel, _DESTROY, _ACKNOWLEDGE, family, socket_id)
     try:
-        _raise(kernel.recv(_ANSWER_BYTES))
+        _raise_on_error(kernel.recv(_ANSWER_BYTES))
     except FileNotFoundError:
         return False
     return True
 
 
-def _ask(kernel: socket.socket, kind: int, flags: int, family: int, stream: bytes) -> None:
-    body = _ASKED.pack(family, socket.IPPROTO_TCP, 0, _STANDING) + stream
+def _send_request(kernel: socket.socket, kind: int, flags: int, family: int, socket_id: bytes) -> None:
+    body = _ASKED.pack(family, socket.IPPROTO_TCP, 0, _OPEN_STATES) + socket_id
     kernel.send(_HEADER.pack(_HEADER.size + len(body), kind, _REQUEST | flags, 0, 0) + body)
 
 
-def _raise(answer: bytes) -> None:
+def _raise_on_error(response: bytes) -> None:
     """Raise OSError if the netlink response reports an error."""
-    (code,) = struct.unpack_from("=i", answer, _HEADER.size)
+    (code,) = struct.unpack_from("=i", response, _HEADER.size)
     if -code == errno.EOPNOTSUPP:
         raise OSError(-code, "this kernel resets no streams: it was built without INET_DIAG_DESTROY")
     if code:
         raise OSError(-code, f"the kernel refuses to reset streams: {os.strerror(-code)}")
 
 
-def _packed(address: str) -> bytes:
+def _pack_address(address: str) -> bytes:
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    return _comparable(family, socket.inet_pton(family, address).ljust(16, b"\0"))
+    return _to_ipv6_form(family, socket.inet_pton(family, address).ljust(16, b"\0"))
 
 
-def _in_words(address: bytes) -> str:
-    """Format a 16-byte address from `_comparable` as text."""
-    four = address.startswith(_FOUR)
+def _format_address(address: bytes) -> str:
+    """Format a 16-byte address from `_to_ipv6_form` as text."""
+    four = address.startswith(_IPV4_PREFIX)
     return (
         socket.inet_ntop(socket.AF_INET, address[12:]) if four else socket.inet_ntop(socket.AF_INET6, address)
     )
 
 
-def _comparable(family: int, address: bytes) -> bytes:
+def _to_ipv6_form(family: int, address: bytes) -> bytes:
     """Return the address in its 16-byte form, so that IPv4 and IPv4-mapped IPv6 addresses compare equal."""
-    return _FOUR + address[:4] if family == socket.AF_INET else address
+    return _IPV4_PREFIX + address[:4] if family == socket.AF_INET else address
 
 
 if __name__ == "__main__":

@@ -38,16 +38,16 @@ from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple, NoReturn
 
 from splitbrain.harness.worlds import linux
-from splitbrain.harness.worlds.links.packet_fate import Passage, damaged
+from splitbrain.harness.worlds.links.packet_fate import LinkModel, flip_bit
 from splitbrain.harness.worlds.shapes import PROTOCOLS, Shape
 
-Way = tuple[str, str, str]
+Route = tuple[str, str, str]
 """A route through the bridge: input port, receiver's MAC address, output port."""
-Carried = Sequence[tuple[Mapping[str, Any], Sequence[Way]]]
+Configuration = Sequence[tuple[Mapping[str, Any], Sequence[Route]]]
 """The switch's configuration: the fields of each `worlds.Shape`, and the routes that have that shape."""
 
 FRAME_BYTES_MAX = 1 << 17
-AT_A_TIME = 64
+BATCH_PACKETS = 64
 """How many packets are read from one sender before the next sender's turn."""
 BUFFER_BYTES = 4 << 20
 
@@ -76,7 +76,7 @@ class Switch:
         self._control = ours.makefile("rw")
         ours.close()
 
-    def carry(self, carried: Carried) -> None:
+    def configure(self, carried: Configuration) -> None:
         """Replace the switch's configuration. Raises OSError, after which the configuration is unknown."""
         try:
             self._control.write(json.dumps(carried) + "\n")
@@ -89,16 +89,16 @@ class Switch:
 
 
 def _run(control: socket.socket) -> NoReturn:
-    linux.wake_in_time()
-    carrier, messages = _Carrier(), control.makefile("rw")
+    linux.minimize_timer_slack()
+    forwarder, messages = _Forwarder(), control.makefile("rw")
     while True:
-        ready, _, _ = select.select([control, *carrier.senders], [], [], carrier.seconds_left())
+        ready, _, _ = select.select([control, *forwarder.senders], [], [], forwarder.seconds_left())
         if control in ready:
             message = messages.readline()
             if not message:
                 os._exit(0)
             try:
-                carrier.replace(json.loads(message))
+                forwarder.replace(json.loads(message))
             except OSError as error:
                 messages.write(f"{error}\n")
             else:
@@ -106,8 +106,8 @@ def _run(control: socket.socket) -> NoReturn:
             messages.flush()
             continue
         for sender in ready:
-            carrier.receive(sender)
-        carrier.deliver()
+            forwarder.receive(sender)
+        forwarder.deliver()
 
 
 class _Link(NamedTuple):
@@ -117,64 +117,64 @@ class _Link(NamedTuple):
     receiver: bytes
 
 
-class _Carrier:
+class _Forwarder:
     def __init__(self) -> None:
         self.senders: dict[socket.socket, str] = {}
         """The port on which each capturing socket listens."""
-        self._passages: dict[_Link, tuple[Passage, str]] = {}
+        self._models: dict[_Link, tuple[LinkModel, str]] = {}
         """The model and the output port of each shaped link."""
         self._receivers: dict[str, socket.socket] = {}
         self._waiting: list[tuple[float, int, _Link, bytes]] = []
         """A heap of the packets in flight, ordered by due time."""
         self._numbers = itertools.count()
 
-    def replace(self, carried: Carried) -> None:
-        before, self._passages = self._passages, {}
-        for shape, ways in carried:
-            for sender, address, receiver in ways:
-                link, passage = (
+    def replace(self, carried: Configuration) -> None:
+        before, self._models = self._models, {}
+        for shape, routes in carried:
+            for sender, address, receiver in routes:
+                link, model = (
                     _Link(sender, bytes.fromhex(address.replace(":", ""))),
-                    Passage(Shape(**shape)),
+                    LinkModel(Shape(**shape)),
                 )
-                there, _ = before.get(link, (passage, ""))
+                there, _ = before.get(link, (model, ""))
                 # Keep the model of an unchanged link, so that new packets do not overtake queued ones.
-                self._passages[link] = (there if there.shape == passage.shape else passage), receiver
+                self._models[link] = (there if there.shape == model.shape else model), receiver
         wanted: dict[str, set[bytes]] = {}
-        for link in self._passages:
+        for link in self._models:
             wanted.setdefault(link.sender, set()).add(link.receiver)
         unwanted = []
         for sock, port in list(self.senders.items()):
             if port in wanted:
-                _choose(sock, wanted.pop(port))
+                _attach_filter(sock, wanted.pop(port))
             else:
                 del self.senders[sock]
                 unwanted.append(sock)
         for port, addresses in wanted.items():
-            with _perhaps_gone():
+            with _ignore_missing_port():
                 self.senders[_listen(port, addresses)] = port
-        ends = {receiver for _, receiver in self._passages.values()}
+        ends = {receiver for _, receiver in self._models.values()}
         unwanted += [self._receivers.pop(port) for port in self._receivers.keys() - ends]
         for port in ends - self._receivers.keys():
-            with _perhaps_gone():
+            with _ignore_missing_port():
                 self._receivers[port] = _open(port, 0)
         # Closing a packet socket takes 20 ms, which must not delay packets or a heal.
         threading.Thread(target=_close, args=(unwanted,), daemon=True).start()
 
     def receive(self, sock: socket.socket) -> None:
         port, now = self.senders[sock], time.monotonic()
-        for _ in range(AT_A_TIME):
+        for _ in range(BATCH_PACKETS):
             try:
                 frame = sock.recv(FRAME_BYTES_MAX)
             except OSError:
                 return  # no more packets, or the port is gone
             link = _Link(port, frame[_HEADER_BYTES : _HEADER_BYTES + 6])
-            if link not in self._passages:
+            if link not in self._models:
                 continue
-            passage, _ = self._passages[link]
-            if passage.shape.protocol and _protocol(frame) != PROTOCOLS[passage.shape.protocol]:
+            model, _ = self._models[link]
+            if model.shape.protocol and _ip_protocol(frame) != PROTOCOLS[model.shape.protocol]:
                 continue
-            for due, is_damaged in passage.arrivals(len(frame) - _HEADER_BYTES, now):
-                carried = _damaged(frame) if is_damaged else frame
+            for due, is_damaged in model.draw_arrivals(len(frame) - _HEADER_BYTES, now):
+                carried = _corrupt_frame(frame) if is_damaged else frame
                 if carried is not None:
                     heapq.heappush(self._waiting, (due, next(self._numbers), link, carried))
 
@@ -185,20 +185,20 @@ class _Carrier:
         now = time.monotonic()
         while self._waiting and self._waiting[0][0] <= now:
             _, _, link, frame = heapq.heappop(self._waiting)
-            _, port = self._passages.get(link, (None, ""))
+            _, port = self._models.get(link, (None, ""))
             if port in self._receivers:
                 with suppress(OSError):  # the port is full, or gone: the packet is lost
                     self._receivers[port].send(frame)
 
 
-def _protocol(frame: bytes) -> int | None:
+def _ip_protocol(frame: bytes) -> int | None:
     """Return the IP protocol number of the frame, or None if it is not an IP packet."""
     packet = frame[_HEADER_BYTES + _ETHERNET_BYTES :]
     kind = frame[_HEADER_BYTES + _ETHERNET_BYTES - 2 : _HEADER_BYTES + _ETHERNET_BYTES]
     return packet[9] if kind == _ETH_P_IP else packet[6] if kind == _ETH_P_IPV6 else None
 
 
-def _damaged(frame: bytes) -> bytes | None:
+def _corrupt_frame(frame: bytes) -> bytes | None:
     """Return the frame with its checksum filled in and then one bit flipped, or None if it must be
     dropped."""
     flags, pieces, _, _, begin, place = struct.unpack("=BBHHHH", frame[:_HEADER_BYTES])
@@ -212,12 +212,12 @@ def _damaged(frame: bytes) -> bytes | None:
         packet[begin + place : begin + place + 2] = struct.pack("!H", 0xFFFF - total)
     six = packet[_ETHERNET_BYTES - 2 : _ETHERNET_BYTES] == _ETH_P_IPV6
     header = 40 if six else 4 * (packet[_ETHERNET_BYTES] & 0xF)
-    wrong = damaged(bytes(packet), _ETHERNET_BYTES + header)
+    wrong = flip_bit(bytes(packet), _ETHERNET_BYTES + header)
     return None if wrong is None else bytes(_HEADER_BYTES) + wrong
 
 
 @contextmanager
-def _perhaps_gone() -> Iterator[None]:
+def _ignore_missing_port() -> Iterator[None]:
     """Suppress ENODEV: a port disappears with its node's network, and then needs no forwarding."""
     try:
         yield
@@ -245,12 +245,12 @@ def _listen(port: str, addresses: Iterable[bytes]) -> socket.socket:
     sock = _open(port, 0)
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, BUFFER_BYTES)
     sock.setsockopt(_SOL_PACKET, _PACKET_IGNORE_OUTGOING, 1)
-    _choose(sock, addresses)
+    _attach_filter(sock, addresses)
     sock.bind((port, _ETH_P_ALL))
     return sock
 
 
-def _choose(sock: socket.socket, addresses: Iterable[bytes]) -> None:
+def _attach_filter(sock: socket.socket, addresses: Iterable[bytes]) -> None:
     """Attach a BPF filter (socket(7)) that passes only non-ARP packets for the given MAC addresses.
 
     It compares the last four bytes only, so it may pass others too. The bridge delivers those itself.

@@ -30,17 +30,26 @@ from weakref import WeakSet
 from splitbrain import ROOT
 from splitbrain.harness.worlds import Completed, InjectionError, Link, SetupError, Shape, linux, shapes
 from splitbrain.harness.worlds.catalogue import WORLDS
-from splitbrain.harness.worlds.links.reset import RESETS
+from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.real import client_proxy, dial_guard
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
-from splitbrain.harness.worlds.real.cluster import CLOCKS
-from splitbrain.harness.worlds.real.control import Channel, Host, numbered, shaped
-from splitbrain.harness.worlds.real.disk_faults import DISKS, ROT, OnDisks
-from splitbrain.harness.worlds.resources import SCARCITY
+from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
+from splitbrain.harness.worlds.real.control import Channel, NodeHandle, encode_shapes, number_links
+from splitbrain.harness.worlds.real.disk_faults import (
+    CORRUPTION_CAPABILITIES,
+    DISK_CAPABILITIES,
+    DiskFaultCluster,
+)
+from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
 
 _Result = TypeVar("_Result")
 
-CAPABILITIES = ROT | shapes.KERNELS | SCARCITY | {"commands", "clients", "users", "kill", "pause", "cut"}
+CAPABILITIES = (
+    CORRUPTION_CAPABILITIES
+    | shapes.KERNELS
+    | RESOURCE_CAPABILITIES
+    | {"commands", "clients", "users", "kill", "pause", "cut"}
+)
 
 NETWORK = "198.18.0."
 """The prefix of all addresses. RFC 2544 reserves this block for benchmarks, so real networks do not use or
@@ -69,20 +78,24 @@ class Netns:
         return _probe().missing
 
     def shaped_by(self) -> str:
-        return _probed().shaped_by
+        return _require_support().shaped_by
 
     def besides(self) -> frozenset[str]:
         forbidden = self.forbidden()
-        return frozenset(ability for ability in CLOCKS | DISKS | RESETS if ability not in forbidden)
+        return frozenset(
+            ability
+            for ability in CLOCK_CAPABILITIES | DISK_CAPABILITIES | RESET_CAPABILITIES
+            if ability not in forbidden
+        )
 
     def forbidden(self) -> Mapping[str, str]:
-        probed = _probed()
+        probed = _require_support()
         return {
             ability: why
             for abilities, why in (
-                (CLOCKS, probed.clocks_missing),
-                (DISKS, probed.disks_missing),
-                (RESETS, probed.resets_missing),
+                (CLOCK_CAPABILITIES, probed.clocks_missing),
+                (DISK_CAPABILITIES, probed.disks_missing),
+                (RESET_CAPABILITIES, probed.resets_missing),
             )
             if why is not None
             for ability in abilities
@@ -100,7 +113,7 @@ class Netns:
             raise SetupError(
                 f"a netns cluster has 1 to {NODES_MAX} nodes with different names, not {nodes!r}"
             )
-        cluster = NetnsCluster(nodes, directory, disks=bool(self.needed & DISKS))
+        cluster = NetnsCluster(nodes, directory, disks=bool(self.needed & DISK_CAPABILITIES))
         try:
             await cluster._boot()
         except BaseException:
@@ -109,7 +122,7 @@ class Netns:
         return cluster
 
 
-class _Probed(NamedTuple):
+class _ProbeResult(NamedTuple):
     """The result of testing which of the world's features this machine supports."""
 
     missing: str | None
@@ -123,7 +136,7 @@ class _Probed(NamedTuple):
     """Why connection resets are unavailable, or None."""
 
 
-def _probed() -> _Probed:
+def _require_support() -> _ProbeResult:
     """Return this machine's supported features. Raises SetupError if it cannot run the world at all."""
     found = _probe()
     if found.missing is not None:
@@ -132,18 +145,25 @@ def _probed() -> _Probed:
 
 
 @cache
-def _probe() -> _Probed:
+def _probe() -> _ProbeResult:
     if sys.platform != "linux":
-        return _Probed(_impossible(f"it is made of Linux's namespaces, and this is {sys.platform}"))
+        return _ProbeResult(
+            _unsupported_message(f"it is made of Linux's namespaces, and this is {sys.platform}")
+        )
     probe = subprocess.run(
-        _helper("probe"), env=_helper_environment(), capture_output=True, text=True, timeout=60, check=False
+        _helper_command("probe"),
+        env=_helper_environment(),
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=False,
     )
     if probe.returncode == 0:
-        return _Probed(None, *json.loads(probe.stdout))
-    return _Probed(_impossible(probe.stdout or probe.stderr))
+        return _ProbeResult(None, *json.loads(probe.stdout))
+    return _ProbeResult(_unsupported_message(probe.stdout or probe.stderr))
 
 
-def _impossible(why: str) -> str:
+def _unsupported_message(why: str) -> str:
     others = [name for name in WORLDS if name != Netns.name]
     return (
         f"the netns world cannot be made on this machine: {why.strip()}\n"
@@ -151,7 +171,7 @@ def _impossible(why: str) -> str:
     )
 
 
-def _helper(argument: str) -> list[str]:
+def _helper_command(argument: str) -> list[str]:
     return [sys.executable, "-P", "-m", "splitbrain.harness.worlds.netns.hub", argument]
 
 
@@ -161,22 +181,28 @@ def _helper_environment() -> dict[str, str]:
     return {**os.environ, "PYTHONPATH": os.pathsep.join(path)}
 
 
-class NetnsCluster(OnDisks):
+class NetnsCluster(DiskFaultCluster):
     """A `Cluster` of network namespaces. It is bound to the event loop on which `Netns.open` created it."""
 
     def __init__(self, nodes: Sequence[str], directory: Path, *, disks: bool) -> None:
         super().__init__(nodes, directory)
-        self.capabilities = CAPABILITIES | CLOCKS | RESETS | (DISKS if disks else frozenset())
+        self.capabilities = (
+            CAPABILITIES
+            | CLOCK_CAPABILITIES
+            | RESET_CAPABILITIES
+            | (DISK_CAPABILITIES if disks else frozenset())
+        )
         self._helper: subprocess.Popen[bytes] | None = None
         self._hub: Channel | None = None
-        self._streams: WeakSet[asyncio.Transport] = WeakSet()
+        self._transports: WeakSet[asyncio.Transport] = WeakSet()
 
     async def _boot(self) -> None:
         pairs = [socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET) for _ in (None, *self.nodes)]
         (hub, *hosts), inner = zip(*pairs, strict=True)
         self._hub = Channel(hub, "the hub of the netns world", lambda notice: None, lambda: None)
         self._hosts = {
-            node: Host(node, host, self._ended) for node, host in zip(self.nodes, hosts, strict=True)
+            node: NodeHandle(node, host, self._handle_exit)
+            for node, host in zip(self.nodes, hosts, strict=True)
         }
         fds = [theirs.fileno() for theirs in inner]
         names = self._directory / "hosts"
@@ -186,7 +212,7 @@ class NetnsCluster(OnDisks):
             known = "".join(f"{self.address(node)} {node}\n" for node in self.nodes)
             names.write_text(f"127.0.0.1 localhost\n{known}")
             self._helper = self._start_helper(fds)
-            dial_guard.put_up(NETWORK)
+            dial_guard.guard(NETWORK)
         except OSError as error:
             raise SetupError(f"the netns world cannot be made in {self._directory}: {error}") from error
         finally:
@@ -208,12 +234,12 @@ class NetnsCluster(OnDisks):
             )
         except InjectionError as error:
             log = (self._directory / _LOG).read_text(errors="replace")
-            raise SetupError(_impossible(f"{error}\n{log}")) from error
+            raise SetupError(_unsupported_message(f"{error}\n{log}")) from error
 
     def _start_helper(self, fds: Sequence[int]) -> subprocess.Popen[bytes]:
         with open(self._directory / _LOG, "ab") as log:
             return subprocess.Popen(
-                _helper(str(fds[0])),
+                _helper_command(str(fds[0])),
                 env=_helper_environment(),
                 pass_fds=fds,
                 stdin=subprocess.DEVNULL,
@@ -242,10 +268,10 @@ class NetnsCluster(OnDisks):
 
     def enter(self, node: str) -> str:
         assert self._helper is not None
-        (hub,) = _children(self._helper.pid)
+        (hub,) = _list_children(self._helper.pid)
         # Each node's init has the node's home as its working directory.
         home = self.home(node)
-        init = next(pid for pid in _children(hub) if os.readlink(f"/proc/{pid}/cwd") == home)
+        init = next(pid for pid in _list_children(hub) if os.readlink(f"/proc/{pid}/cwd") == home)
         return f"nsenter --target {init} --user --preserve-credentials --net --mount --pid --uts --ipc sh"
 
     async def start(
@@ -260,17 +286,17 @@ class NetnsCluster(OnDisks):
         return await self._hosts[node].run(argv, dict(os.environ), timeout, user)
 
     async def cut(self, links: Iterable[Link]) -> None:
-        await self._request_hub({"op": "cut", "links": numbered(links, self._index)})
+        await self._request_hub({"op": "cut", "links": number_links(links, self._index)})
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
-        await self._request_hub({"op": "shape", "shapes": shaped(links, self._index)})
+        await self._request_hub({"op": "shape", "shapes": encode_shapes(links, self._index)})
 
     async def connect(
         self, factory: Callable[[], asyncio.Protocol], node: str, port: int
     ) -> tuple[asyncio.Transport, asyncio.Protocol]:
         loop = asyncio.get_running_loop()
         (fd,) = await self._request_hub({"op": "socket"})
-        sock = dial_guard.Inside(fileno=fd)
+        sock = dial_guard.InsideSocket(fileno=fd)
         try:
             sock.setblocking(False)
             await loop.sock_connect(sock, (self.address(node), port))
@@ -278,7 +304,7 @@ class NetnsCluster(OnDisks):
         except BaseException:
             sock.close()
             raise
-        self._streams.add(transport)
+        self._transports.add(transport)
         return transport, protocol
 
     async def _start_client_host(self, at: str | None) -> ClientHost:
@@ -293,7 +319,7 @@ class NetnsCluster(OnDisks):
         try:
             with theirs, log.open("ab") as file:
                 await self._request_hub(request, [theirs.fileno(), file.fileno()])
-            return await ClientHost.on(ours, log)
+            return await ClientHost.from_socket(ours, log)
         except BaseException:
             ours.close()
             raise
@@ -304,23 +330,23 @@ class NetnsCluster(OnDisks):
         return await self._hub.request(message, fds)
 
     async def close(self) -> None:
-        await self._end_clients()
+        await self._close_clients()
         for host in self._hosts.values():
             host.close()
         if self._hub is not None:
             self._hub.close()
             self._hub = None
         if self._helper is not None:
-            dial_guard.take_down(NETWORK)
+            dial_guard.release(NETWORK)
             # Once the helper has exited, the kernel has killed everything in the world's pid namespace.
-            await _await_end(self._helper)
+            await _await_exit(self._helper)
             self._helper = None
         # The kernel may remove a node's interface before its connections have sent their last segments.
-        for stream in self._streams:
+        for stream in self._transports:
             stream.abort()
 
 
-def _children(pid: int) -> list[int]:
+def _list_children(pid: int) -> list[int]:
     found = []
     for process in filter(str.isdigit, os.listdir("/proc")):
         try:
@@ -333,7 +359,7 @@ def _children(pid: int) -> list[int]:
     return found
 
 
-async def _await_end(process: subprocess.Popen[bytes]) -> None:
+async def _await_exit(process: subprocess.Popen[bytes]) -> None:
     loop = asyncio.get_running_loop()
     ended = asyncio.Event()
     pidfd = linux.pidfd_open(process.pid)

@@ -69,7 +69,7 @@ class NodeSpec(TypedDict):
     """Whether the node supports disk and power faults."""
 
 
-class Impossible(Exception):
+class UnsupportedError(Exception):
     """An error raised when this machine forbids or lacks something that the world needs. It names the
     remedy."""
 
@@ -82,7 +82,7 @@ def main() -> None:
     request = json.loads(control.recv(init.MESSAGE_BYTES_MAX))
     try:
         hub = boot(request["parent"], request["nodes"], request["hosts"])
-    except Impossible as error:
+    except UnsupportedError as error:
         control.send(json.dumps({"error": str(error)}).encode())
         sys.exit(1)
     control.send(b'{"ok": true}')
@@ -108,16 +108,17 @@ def _probe() -> NoReturn:
     ]
     try:
         boot(os.getppid(), nodes).bridge.cut([(0, 1)])
-    except Impossible as error:
+    except UnsupportedError as error:
         print(error)  # noqa: T201 (stdout is this program's answer)
         sys.exit(1)
     from splitbrain.harness.worlds.clocks import vdso
     from splitbrain.harness.worlds.disk import fuse
     from splitbrain.harness.worlds.links import reset
-    from splitbrain.harness.worlds.links.bridge import shaped_by
+    from splitbrain.harness.worlds.links.bridge import describe_shaper
 
-    with _exit_statuses():
-        print(json.dumps([shaped_by(), vdso.missing(), fuse.missing(), reset.missing()]))  # noqa: T201
+    with _suspend_auto_reaping():
+        found = [describe_shaper(), vdso.why_unavailable(), fuse.why_unavailable(), reset.why_unavailable()]
+    print(json.dumps(found))  # noqa: T201
     sys.exit(0)
 
 
@@ -133,7 +134,7 @@ def boot(parent: int, nodes: Sequence[NodeSpec], hosts: str | None = None) -> Hu
     flags = (
         linux.CLONE_NEWNET | linux.CLONE_NEWNS | linux.CLONE_NEWPID | linux.CLONE_NEWUTS | linux.CLONE_NEWIPC
     )
-    with _attempt("make network, mount, pid, uts and ipc namespaces"):
+    with _explain_refusal("make network, mount, pid, uts and ipc namespaces"):
         linux.unshare(flags)
     linux.die_with_parent()  # writing the id maps cleared the death signal
     child = os.fork()
@@ -143,11 +144,11 @@ def boot(parent: int, nodes: Sequence[NodeSpec], hosts: str | None = None) -> Hu
         os._exit(os.waitstatus_to_exitcode(status) & 0xFF)
     linux.die_with_parent()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps
-    with _attempt("mount /proc for a pid namespace"):
+    with _explain_refusal("mount /proc for a pid namespace"):
         linux.mount("none", "/", None, linux.MS_REC | linux.MS_PRIVATE)
         linux.mount("proc", "/proc", "proc")
     if hosts is not None and os.path.exists("/etc/hosts"):
-        with _attempt("mount a file of host names"):
+        with _explain_refusal("mount a file of host names"):
             linux.mount(hosts, "/etc/hosts", None, linux.MS_BIND)
     return Hub(nodes)
 
@@ -160,7 +161,7 @@ def _enter_user_namespace() -> None:
     stays there writes the maps.
     """
     alone = IdMaps(f"0 {os.geteuid()} 1", f"0 {os.getegid()} 1", "deny")
-    choices = [_all_ids(), alone] if os.geteuid() == 0 else [alone]
+    choices = [_map_all_ids(), alone] if os.geteuid() == 0 else [alone]
     gate_read, gate_write = os.pipe()
     mapper = os.fork()
     if mapper == 0:
@@ -172,13 +173,13 @@ def _enter_user_namespace() -> None:
         except OSError as error:
             os._exit(error.errno or 1)
         os._exit(0)
-    with _attempt("make a user namespace"):
+    with _explain_refusal("make a user namespace"):
         linux.unshare(linux.CLONE_NEWUSER)
     os.write(gate_write, b".")
     os.close(gate_read)
     os.close(gate_write)
     _, status = os.waitpid(mapper, 0)
-    with _attempt("map user ids into a user namespace"):
+    with _explain_refusal("map user ids into a user namespace"):
         if code := os.waitstatus_to_exitcode(status):
             raise OSError(code, os.strerror(code))
 
@@ -193,12 +194,12 @@ class IdMaps(NamedTuple):
     """Set to "deny" for an unprivileged map, so that no process can drop a group that restricts it."""
 
 
-def _all_ids() -> IdMaps:
-    def same(path: str) -> str:
+def _map_all_ids() -> IdMaps:
+    def identity_map(path: str) -> str:
         extents = [line.split() for line in Path(path).read_text().splitlines()]
         return "".join(f"{first} {first} {count}\n" for first, _, count in extents)
 
-    return IdMaps(same("/proc/self/uid_map"), same("/proc/self/gid_map"), None)
+    return IdMaps(identity_map("/proc/self/uid_map"), identity_map("/proc/self/gid_map"), None)
 
 
 def _write_id_maps(process: Path, choices: Sequence[IdMaps]) -> None:
@@ -218,32 +219,32 @@ def _write_id_maps(process: Path, choices: Sequence[IdMaps]) -> None:
 def _fork_node(node: NodeSpec) -> tuple[int, int]:
     """Fork the node's init. Return its pid, and a pipe that yields null when it is ready, or [errno,
     message]."""
-    said, say = os.pipe()
+    ready_read, ready_write = os.pipe()
     own = os.open("/proc/self/ns/pid", os.O_RDONLY)
-    with _attempt("make a pid namespace for a node"):
+    with _explain_refusal("make a pid namespace for a node"):
         linux.unshare(linux.CLONE_NEWPID)
     pid = os.fork()
     if pid == 0:
-        _close_all_but(node["fd"], say)
+        _close_all_but(node["fd"], ready_write)
         try:
             init.enter(node["name"], node["directory"])
         except OSError as error:
-            os.write(say, json.dumps([error.errno, str(error)]).encode())
+            os.write(ready_write, json.dumps([error.errno, str(error)]).encode())
             os._exit(1)
-        os.write(say, b"null")
-        os.close(say)
-        damage = None
+        os.write(ready_write, b"null")
+        os.close(ready_write)
+        faults = None
         if node["disk"]:
             # imported late: most runs do not need it
-            from splitbrain.harness.worlds.node.power import Machine
+            from splitbrain.harness.worlds.node.power import PowerAndDisk
 
-            damage = Machine("data")
-        init.serve(socket.socket(fileno=node["fd"]), damage=damage)
+            faults = PowerAndDisk("data")
+        init.serve(socket.socket(fileno=node["fd"]), faults=faults)
     linux.setns(own, linux.CLONE_NEWPID)
     os.close(own)
-    os.close(say)
+    os.close(ready_write)
     os.close(node["fd"])
-    return pid, said
+    return pid, ready_read
 
 
 def _close_all_but(*keep: int) -> None:
@@ -253,7 +254,7 @@ def _close_all_but(*keep: int) -> None:
         first = fd + 1
 
 
-def _wire(pids: Sequence[int], addresses: Sequence[str]) -> None:
+def _connect_nodes(pids: Sequence[int], addresses: Sequence[str]) -> None:
     """Create the bridge, and a veth pair from it to the network namespace of each process."""
     # pyroute2 takes 0.1 s and 20 MB, so it is imported only after the nodes were forked. Its `__init__` is
     # skipped, because loading its databases and DHCP client would double that time.
@@ -265,21 +266,21 @@ def _wire(pids: Sequence[int], addresses: Sequence[str]) -> None:
 
     try:
         with IPRoute() as hub:
-            hub.link("add", ifname="br0", kind="bridge", address=_address(0xFFFE), state="up")
+            hub.link("add", ifname="br0", kind="bridge", address=_mac_address(0xFFFE), state="up")
             bridge = socket.if_nametoindex("br0")
             hub.addr("add", index=bridge, address=HUB_ADDRESS, prefixlen=PREFIX_LENGTH)
             for i, (pid, address) in enumerate(zip(pids, addresses, strict=True)):
                 there = os.open(f"/proc/{pid}/ns/net", os.O_RDONLY)
                 peer = {"ifname": "eth0", "net_ns_fd": there}
-                hub.link("add", ifname=_port(i), kind="veth", master=bridge, state="up", peer=peer)
+                hub.link("add", ifname=_port_name(i), kind="veth", master=bridge, state="up", peer=peer)
                 os.close(there)
                 with _in_network(f"/proc/{pid}/ns/net"), IPRoute() as node:
                     eth0 = socket.if_nametoindex("eth0")
                     node.addr("add", index=eth0, address=address, prefixlen=PREFIX_LENGTH)
-                    node.link("set", index=eth0, address=_address(i), state="up")
+                    node.link("set", index=eth0, address=_mac_address(i), state="up")
                     node.link("set", index=socket.if_nametoindex("lo"), state="up")
     except NetlinkError as error:
-        raise Impossible(
+        raise UnsupportedError(
             f"the kernel refuses to make a bridge with veth links: {error}. "
             "Load its modules: sudo modprobe -a bridge veth"
         ) from error
@@ -304,13 +305,13 @@ def _open_bridge(nodes: int) -> Bridge:
     from splitbrain.harness.worlds.links.nft import NftablesError
 
     try:
-        return Bridge("splitbrain", [[Port(_port(i), _address(i))] for i in range(nodes)])
+        return Bridge("splitbrain", [[Port(_port_name(i), _mac_address(i))] for i in range(nodes)])
     except OSError as error:
-        raise Impossible(
+        raise UnsupportedError(
             f"libnftables is not installed ({error}). Install it: sudo apt-get install libnftables1"
         ) from error
     except NftablesError as error:
-        raise Impossible(
+        raise UnsupportedError(
             f"the kernel refuses nftables rules on a bridge: {error}. "
             "Load its modules: sudo modprobe -a nf_tables nft_meta_bridge"
         ) from error
@@ -321,12 +322,12 @@ class Hub:
 
     def __init__(self, nodes: Sequence[NodeSpec]) -> None:
         started = [_fork_node(node) for node in nodes]
-        for _, said in started:
-            with _attempt("make the namespaces of a node"):
-                if error := json.loads(os.read(said, 4096)):
+        for _, ready_read in started:
+            with _explain_refusal("make the namespaces of a node"):
+                if error := json.loads(os.read(ready_read, 4096)):
                     raise OSError(*error)
-            os.close(said)
-        _wire([pid for pid, _ in started], [node["address"] for node in nodes])
+            os.close(ready_read)
+        _connect_nodes([pid for pid, _ in started], [node["address"] for node in nodes])
         self.bridge = _open_bridge(len(nodes))
         self._networks = [f"/proc/{pid}/ns/net" for pid, _ in started]
 
@@ -367,7 +368,7 @@ class Hub:
                     case "cut":
                         self.bridge.cut(request["links"])
                     case "shape":
-                        with _exit_statuses():
+                        with _suspend_auto_reaping():
                             self.bridge.shape(request["shapes"])
                     case "clients":
                         self.start_clients(request["at"], request["argv"], request["env"], fds)
@@ -383,7 +384,7 @@ class Hub:
 
 
 @contextmanager
-def _exit_statuses() -> Iterator[None]:
+def _suspend_auto_reaping() -> Iterator[None]:
     """Suspend automatic reaping for the duration of the block, so that `subprocess` can get exit statuses."""
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     try:
@@ -395,28 +396,28 @@ def _exit_statuses() -> Iterator[None]:
                 pass  # reap children that exited during the block
 
 
-def _port(node: int) -> str:
+def _port_name(node: int) -> str:
     """Return the name of the node's bridge port."""
     return f"v{node}"
 
 
-def _address(node: int) -> str:
+def _mac_address(node: int) -> str:
     """Return the MAC address of the node's interface."""
     return f"02:00:00:00:{node + 1 >> 8:02x}:{node + 1 & 0xFF:02x}"
 
 
 @contextmanager
-def _attempt(action: str) -> Iterator[None]:
+def _explain_refusal(action: str) -> Iterator[None]:
     """Convert an OSError in a boot step into Impossible, with a remedy. `action` describes the step."""
     try:
         yield
     except OSError as error:
-        raise Impossible(
-            f"the kernel refuses to {action}: {error.strerror}. {_remedy(error.errno)}"
+        raise UnsupportedError(
+            f"the kernel refuses to {action}: {error.strerror}. {_suggest_remedy(error.errno)}"
         ) from error
 
 
-def _remedy(error: int | None) -> str:
+def _suggest_remedy(error: int | None) -> str:
     if error in (errno.EINVAL, errno.ENOSYS):
         return "It was built without these namespaces: another kernel is needed."
     if error in (errno.ENOSPC, errno.EUSERS):
@@ -424,9 +425,9 @@ def _remedy(error: int | None) -> str:
             "A limit on their number is reached; `sysctl user` shows them all. "
             "Raise them: sudo sysctl user.max_user_namespaces=10000 user.max_net_namespaces=10000"
         )
-    if _reads("/proc/sys/kernel/unprivileged_userns_clone", "0"):
+    if _has_value("/proc/sys/kernel/unprivileged_userns_clone", "0"):
         return "Allow it to ordinary users: sudo sysctl kernel.unprivileged_userns_clone=1. Or run as root."
-    if os.geteuid() != 0 and _reads("/proc/sys/kernel/apparmor_restrict_unprivileged_userns", "1"):
+    if os.geteuid() != 0 and _has_value("/proc/sys/kernel/apparmor_restrict_unprivileged_userns", "1"):
         return (
             "AppArmor restricts user namespaces to programs with a profile. Allow them to all: "
             "sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0. Or run as root."
@@ -440,7 +441,7 @@ def _remedy(error: int | None) -> str:
     return "Try as root; in a container, start it with --privileged."
 
 
-def _reads(path: str, value: str) -> bool:
+def _has_value(path: str, value: str) -> bool:
     try:
         return Path(path).read_text().strip() == value
     except FileNotFoundError:

@@ -14,15 +14,15 @@ import sys
 import time
 from contextlib import suppress
 
-CALLERS = 5
+CONNECTIONS_PER_PORT = 5
 """Connections per port. One is not enough, because a closed connection frees a descriptor for another."""
-PATIENCE_SECONDS = 1.0
+TIMEOUT_SECONDS = 1.0
 
 _LISTENS = "0A"
 _ANYWHERE = {"0" * 8, "0" * 32}
 
 
-def waiting() -> dict[tuple[str, int], int]:
+def read_accept_queues() -> dict[tuple[str, int], int]:
     """Return the accept queue length of each listening address on the node (proc(5), /proc/net/tcp)."""
     opened = set()
     for process in filter(str.isdigit, os.listdir("/proc")):
@@ -49,16 +49,16 @@ def waiting() -> dict[tuple[str, int], int]:
 
 def main() -> None:
     calls = []
-    for address in waiting():
-        for _ in range(CALLERS):
+    for address in read_accept_queues():
+        for _ in range(CONNECTIONS_PER_PORT):
             call = socket.socket()
             call.setblocking(False)
             call.connect_ex(address)
             calls.append(call)
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while any(waiting().values()) and time.monotonic() < deadline:
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while any(read_accept_queues().values()) and time.monotonic() < deadline:
         time.sleep(0.05)
-    sys.stdout.write(" ".join(str(port) for (_, port), callers in waiting().items() if callers))
+    sys.stdout.write(" ".join(str(port) for (_, port), callers in read_accept_queues().items() if callers))
 
 
 if __name__ == "__main__":

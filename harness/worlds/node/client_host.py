@@ -41,7 +41,7 @@ from splitbrain.harness.errors import Disconnected, Indeterminate, Refused, rais
 LENGTH_BYTES = 4
 CALL_BYTES = 8
 
-_COMPUTED_AT_ONCE = 2
+_CONSTRUCTORS_MAX = 2
 """How many CPU-bound client constructors may run at once. If all ran together, all would time out."""
 _IDLE_SECONDS = 0.02
 """A thread that has used no CPU time for this long is considered to be blocked on I/O."""
@@ -59,7 +59,7 @@ async def _serve(fd: int) -> None:
     clients = _Clients(writer)
     try:
         while True:
-            clients.take(await _receive(reader))
+            clients.dispatch(await _receive(reader))
     except (asyncio.IncompleteReadError, ConnectionResetError):
         return
 
@@ -75,28 +75,28 @@ class _Clients:
     def __init__(self, writer: asyncio.StreamWriter) -> None:
         self._writer = writer
         self._clients: dict[int, Any] = {}
-        self._threads: dict[int, _Thread] = {}
+        self._threads: dict[int, _WorkerThread] = {}
         self._calls: dict[int, asyncio.Task[None]] = {}
-        self._places = asyncio.Semaphore(_COMPUTED_AT_ONCE)
+        self._slots = asyncio.Semaphore(_CONSTRUCTORS_MAX)
         self._watched: set[asyncio.Task[None]] = set()
 
-    def take(self, message: tuple[Any, ...]) -> None:
+    def dispatch(self, message: tuple[Any, ...]) -> None:
         """Start handling one request from the harness."""
         match message:
-            case ("make", call, client, order):
-                self._begin(call, self._make(client, order))
+            case ("make", call, client, pickled):
+                self._start_call(call, self._create_client(client, pickled))
             case ("call", call, client, method, arguments, keywords):
-                self._begin(call, self._invoke(client, method, arguments, keywords))
+                self._start_call(call, self._invoke(client, method, arguments, keywords))
             case ("close", call, client):
-                self._begin(call, self._close(client))
+                self._start_call(call, self._close(client))
             case ("cancel", call) if call in self._calls:
                 self._calls[call].cancel()
 
-    def _begin(self, call: int, work: Coroutine[Any, Any, Any]) -> None:
-        task = self._calls[call] = asyncio.create_task(self._answer(call, work))
+    def _start_call(self, call: int, work: Coroutine[Any, Any, Any]) -> None:
+        task = self._calls[call] = asyncio.create_task(self._respond(call, work))
         task.add_done_callback(lambda _: self._calls.pop(call))
 
-    async def _answer(self, call: int, work: Coroutine[Any, Any, Any]) -> None:
+    async def _respond(self, call: int, work: Coroutine[Any, Any, Any]) -> None:
         try:
             answer = pickle.dumps(("ok", await work))
         except Refused as error:
@@ -109,18 +109,18 @@ class _Clients:
         length = CALL_BYTES + len(answer)
         self._writer.write(length.to_bytes(LENGTH_BYTES) + call.to_bytes(CALL_BYTES) + answer)
 
-    async def _make(self, number: int, order: bytes) -> list[str]:
+    async def _create_client(self, number: int, pickled: bytes) -> list[str]:
         """Create a client, and return the names of its public methods."""
-        factory, arguments = pickle.loads(order)
+        factory, arguments = pickle.loads(pickled)
         if _has_coroutines(factory):
             client = factory(*arguments)
             if inspect.isawaitable(client):
                 client = await client
         else:
-            await self._places.acquire()
-            thread = _Thread()
-            made = thread.begin(partial(factory, *arguments))
-            watch = asyncio.create_task(self._free_place(thread, made))
+            await self._slots.acquire()
+            thread = _WorkerThread()
+            made = thread.submit(partial(factory, *arguments))
+            watch = asyncio.create_task(self._release_slot(thread, made))
             self._watched.add(watch)
             watch.add_done_callback(self._watched.discard)
             try:
@@ -133,13 +133,13 @@ class _Clients:
         kind = type(client)
         return [name for name in dir(kind) if name[0] != "_" and callable(getattr(kind, name))]
 
-    async def _free_place(self, thread: _Thread, made: asyncio.Future[Any]) -> None:
+    async def _release_slot(self, thread: _WorkerThread, made: asyncio.Future[Any]) -> None:
         """Release a construction slot once the client is created or its constructor blocks on I/O."""
-        ran, before = thread.ran_seconds(), -1.0
+        ran, before = thread.cpu_seconds(), -1.0
         while not made.done() and ran > before:
             await asyncio.wait([made], timeout=_IDLE_SECONDS)
-            ran, before = thread.ran_seconds(), ran
-        self._places.release()
+            ran, before = thread.cpu_seconds(), ran
+        self._slots.release()
 
     async def _invoke(self, number: int, method: str, arguments: Any, keywords: Any) -> Any:
         function = partial(getattr(self._clients[number], method), *arguments, **keywords)
@@ -147,7 +147,7 @@ class _Clients:
         if thread is None or inspect.iscoroutinefunction(function.func):
             result = function()
         else:
-            result = await thread.begin(function)
+            result = await thread.submit(function)
         return await result if inspect.isawaitable(result) else result
 
     async def _close(self, number: int) -> None:
@@ -155,31 +155,31 @@ class _Clients:
         client, thread = self._clients.pop(number, None), self._threads.pop(number, None)
         close = getattr(client, "close", None)
         try:
-            if thread is not None and thread.busy:
-                _end(thread, client)
+            if thread is not None and thread.is_busy:
+                _close_on_thread(thread, client)
             elif close is not None:
-                ending = close() if thread is None else await thread.begin(close)
+                ending = close() if thread is None else await thread.submit(close)
                 if inspect.isawaitable(ending):
                     await ending
         except OSError:
             pass  # its connection was already broken
         finally:
             if thread is not None:
-                thread.end()
+                thread.stop()
 
 
-def _discard(thread: _Thread, made: asyncio.Future[Any]) -> None:
+def _discard(thread: _WorkerThread, made: asyncio.Future[Any]) -> None:
     """Close a client whose creation was cancelled, if it was created after all, and stop its thread."""
     if not made.cancelled() and made.exception() is None:
-        _end(thread, made.result())
-    thread.end()
+        _close_on_thread(thread, made.result())
+    thread.stop()
 
 
-def _end(thread: _Thread, client: Any) -> None:
+def _close_on_thread(thread: _WorkerThread, client: Any) -> None:
     """Queue the client's `close` on its thread, and ignore the result."""
     close = getattr(client, "close", None)
     if close is not None and not inspect.iscoroutinefunction(close):
-        thread.begin(close).add_done_callback(lambda ended: ended.cancelled() or ended.exception())
+        thread.submit(close).add_done_callback(lambda ended: ended.cancelled() or ended.exception())
 
 
 def _has_coroutines(factory: Callable[..., Any]) -> bool:
@@ -189,7 +189,7 @@ def _has_coroutines(factory: Callable[..., Any]) -> bool:
     return any(inspect.iscoroutinefunction(method) for _, method in inspect.getmembers(factory))
 
 
-class _Thread:
+class _WorkerThread:
     """A daemon thread that runs submitted functions one at a time."""
 
     def __init__(self) -> None:
@@ -197,30 +197,30 @@ class _Thread:
         self._waiting = 0
         self._work: queue.SimpleQueue[tuple[Callable[[], Any], asyncio.Future[Any]] | None]
         self._work = queue.SimpleQueue()
-        self._thread = threading.Thread(target=self._live, daemon=True)
+        self._thread = threading.Thread(target=self._run, daemon=True)
         self._thread.start()
 
     @property
-    def busy(self) -> bool:
+    def is_busy(self) -> bool:
         return self._waiting > 0
 
-    def ran_seconds(self) -> float:
+    def cpu_seconds(self) -> float:
         """Return the CPU time that the thread has used. The thread must still be alive."""
         assert self._thread.ident is not None
         return time.clock_gettime(time.pthread_getcpuclockid(self._thread.ident))
 
-    def begin(self, function: Callable[[], Any]) -> asyncio.Future[Any]:
+    def submit(self, function: Callable[[], Any]) -> asyncio.Future[Any]:
         """Queue `function`, and return a future for its result."""
         done: asyncio.Future[Any] = self._loop.create_future()
         self._waiting += 1
         self._work.put((function, done))
         return done
 
-    def end(self) -> None:
+    def stop(self) -> None:
         """Stop the thread after the queued functions have run."""
         self._work.put(None)
 
-    def _live(self) -> None:
+    def _run(self) -> None:
         while (item := self._work.get()) is not None:
             function, done = item
             result: Any = None
@@ -229,9 +229,9 @@ class _Thread:
                 result = function()
             except (Exception, SystemExit) as failure:
                 error = failure
-            self._loop.call_soon_threadsafe(self._tell, done, result, error)
+            self._loop.call_soon_threadsafe(self._resolve_future, done, result, error)
 
-    def _tell(self, done: asyncio.Future[Any], result: Any, error: BaseException | None) -> None:
+    def _resolve_future(self, done: asyncio.Future[Any], result: Any, error: BaseException | None) -> None:
         self._waiting -= 1
         if done.done():
             return  # the call was cancelled

@@ -28,7 +28,7 @@ _CHUNK_BYTES = 1 << 16
 _HEADER = struct.Struct("!II")
 
 
-def frame(channel: int, data: bytes) -> bytes:
+def encode_frame(channel: int, data: bytes) -> bytes:
     return _HEADER.pack(channel, len(data)) + data
 
 
@@ -69,16 +69,16 @@ class HarnessEnd:
         self._stream = stream
         self._outputs: dict[int, int] = {}
         """The file descriptor to which each channel's data is written."""
-        self._requests = threading.Thread(target=self._carry_requests, daemon=True)
+        self._requests = threading.Thread(target=self._forward_requests, daemon=True)
         self._requests.start()
-        self._answers = threading.Thread(target=self._carry_answers, daemon=True)
-        self._answers.start()
+        self._responses = threading.Thread(target=self._forward_responses, daemon=True)
+        self._responses.start()
 
     def wait(self) -> None:
         """Block until both sides have closed the stream."""
-        self._answers.join()
+        self._responses.join()
 
-    def _carry_requests(self) -> None:
+    def _forward_requests(self) -> None:
         number = 0
         while True:
             try:
@@ -93,19 +93,19 @@ class HarnessEnd:
             number += len(fds)
             self._outputs.update(zip(channels, fds, strict=True))
             try:
-                self._stream.write(frame(0, json.dumps([channels, message.decode()]).encode()))
+                self._stream.write(encode_frame(0, json.dumps([channels, message.decode()]).encode()))
             except OSError:
                 break
         self._stream.close()
 
-    def _carry_answers(self) -> None:
+    def _forward_responses(self) -> None:
         try:
             while True:
                 channel, data = read_frame(self._stream.read)
                 if channel == 0:
                     self._inner.send(data)
                 elif data:
-                    self._say(channel, data)
+                    self._write_output(channel, data)
                 else:
                     os.close(self._outputs.pop(channel))
         except (EOFError, OSError):
@@ -119,7 +119,7 @@ class HarnessEnd:
             for fd in self._outputs.values():
                 os.close(fd)
 
-    def _say(self, channel: int, data: bytes) -> None:
+    def _write_output(self, channel: int, data: bytes) -> None:
         try:
             while data:
                 data = data[os.write(self._outputs[channel], data) :]
@@ -137,8 +137,8 @@ def serve(greeting: object, serve_control: Callable[[socket.socket], None]) -> N
     outlet = os.dup(1)
     os.dup2(2, 1)
     end = _ContainerEnd(inner, outlet)
-    end.say(0, json.dumps(greeting).encode())
-    threading.Thread(target=end.carry, daemon=True).start()
+    end.send_frame(0, json.dumps(greeting).encode())
+    threading.Thread(target=end.relay, daemon=True).start()
     serve_control(control)
 
 
@@ -151,51 +151,51 @@ class _ContainerEnd:
         self._poll = select.poll()
         self._received = b""
 
-    def say(self, channel: int, data: bytes) -> None:
-        data = frame(channel, data)
+    def send_frame(self, channel: int, data: bytes) -> None:
+        data = encode_frame(channel, data)
         while data:
             data = data[os.write(self._outlet, data) :]
 
-    def carry(self) -> None:
+    def relay(self) -> None:
         """Relay frames until the connection to the harness ends, then shut down the control socket."""
         self._poll.register(0, select.POLLIN)
         self._poll.register(self._inner, select.POLLIN)
         try:
-            self._carry()
+            self._relay_until_eof()
         finally:
             self._inner.shutdown(socket.SHUT_RDWR)
 
-    def _carry(self) -> None:
+    def _relay_until_eof(self) -> None:
         while True:
             ready = {fd for fd, _ in self._poll.poll()}
             if self._inner.fileno() in ready:
                 # Forward earlier output before the message. One chunk is the capacity of a pipe.
                 message = self._inner.recv(MESSAGE_BYTES_MAX)
                 for fd in list(self._outputs):
-                    self._copy(fd)
-                self.say(0, message)
+                    self._forward_output(fd)
+                self.send_frame(0, message)
             for fd in ready & self._outputs.keys():
-                self._copy(fd)
+                self._forward_output(fd)
             if 0 in ready:
                 data = os.read(0, _CHUNK_BYTES)
                 if not data:
                     return
                 self._received += data
-                while self._take_request():
+                while self._forward_request():
                     pass
 
-    def _copy(self, fd: int) -> None:
+    def _forward_output(self, fd: int) -> None:
         try:
             data = os.read(fd, _CHUNK_BYTES)
         except BlockingIOError:
             return
-        self.say(self._outputs[fd], data)
+        self.send_frame(self._outputs[fd], data)
         if not data:
             self._poll.unregister(fd)
             os.close(fd)
             del self._outputs[fd]
 
-    def _take_request(self) -> bool:
+    def _forward_request(self) -> bool:
         """Forward one fully received request to the init. Return whether there was one."""
         if len(self._received) < _HEADER.size:
             return False

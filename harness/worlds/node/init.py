@@ -20,7 +20,7 @@ Each message is one JSON object in one SEQPACKET datagram:
     {"op": "kill", "id": 7}           SIGKILL to that process and its process group
     {"op": "kill"}                    SIGKILL to all
     {"op": "pause"} {"op": "resume"}  SIGSTOP and SIGCONT to all
-    {"op": "starve", "scarcity": {...}}    apply resource limits (fields of `worlds.Scarcity`)
+    {"op": "starve", "scarcity": {...}}    apply resource limits (fields of `worlds.ResourceLimits`)
     {"op": "clock", "skew": {...}}    skew the wall clock (fields of `worlds.Skew`)
     {"op": "time", "id": 7}           returns that process's wall clock and the host's, in nanoseconds
     {"op": "reset", "peers": [address, ...], "spared": [port, ...]}
@@ -63,7 +63,7 @@ MESSAGE_BYTES_MAX = 1 << 20
 STOP_TIMEOUT_SECONDS = 5.0
 """How long to wait for all threads of a node to stop or continue. It normally takes milliseconds."""
 
-_Told = TypeVar("_Told")
+_Result = TypeVar("_Result")
 
 IGNORED_BY_PYTHON = (signal.SIGPIPE, signal.SIGXFSZ)
 
@@ -75,7 +75,7 @@ SpawnAs = Callable[[str, list[str], dict[str, str], list[int]], int]
 """A `Spawn` that takes the name of the user to run as, as its first argument."""
 
 
-class Damage(Protocol):
+class FaultHandler(Protocol):
     """A handler for the additional fault requests of a particular world."""
 
     has_disk: bool
@@ -86,7 +86,7 @@ class Damage(Protocol):
         """Whether a crash point has cut the power. Exits count as expected until the "lose" request."""
         ...
 
-    def inflict(self, request: dict[str, Any]) -> object:
+    def handle_request(self, request: dict[str, Any]) -> object:
         """Handle a fault request and return its result. Raises Refused or OSError."""
         ...
 
@@ -107,9 +107,11 @@ def enter(name: str, directory: str) -> None:
     os.chdir(directory)
 
 
-def serve(control: socket.socket, spawn_as: SpawnAs | None = None, damage: Damage | None = None) -> NoReturn:
+def serve(
+    control: socket.socket, spawn_as: SpawnAs | None = None, faults: FaultHandler | None = None
+) -> NoReturn:
     """Handle requests until the harness disconnects, then exit, which kills the whole node."""
-    node = _Node(control, spawn_as or _spawn_as, damage)
+    node = _Node(control, spawn_as or _spawn_as, faults)
     wake_read, wake_write = os.pipe()
     os.set_blocking(wake_read, False)
     os.set_blocking(wake_write, False)
@@ -119,56 +121,56 @@ def serve(control: socket.socket, spawn_as: SpawnAs | None = None, damage: Damag
     poll.register(control, select.POLLIN)
     poll.register(wake_read, select.POLLIN)
     while True:
-        ready = {fd for fd, _ in poll.poll(node.turn_ms)}
-        node.turn()
+        ready = {fd for fd, _ in poll.poll(node.next_tick_ms)}
+        node.tick()
         if wake_read in ready:
             os.read(wake_read, 4096)
             node.reap()
         if control.fileno() in ready:
             message, fds, _, _ = socket.recv_fds(control, MESSAGE_BYTES_MAX, 2, socket.MSG_CMSG_CLOEXEC)
             if not message:
-                node.end()
+                node.exit()
             try:
-                told = node.handle(json.loads(message), fds)
+                result = node.handle(json.loads(message), fds)
             except (Refused, OSError) as error:
                 node.send({"error": str(error)})
             else:
-                node.send({"ok": True} if told is None else {"ok": True, "told": told})
+                node.send({"ok": True} if result is None else {"ok": True, "told": result})
             finally:
                 for fd in fds:
                     os.close(fd)
 
 
 class _Node:
-    def __init__(self, control: socket.socket, spawn_as: SpawnAs, damage: Damage | None) -> None:
+    def __init__(self, control: socket.socket, spawn_as: SpawnAs, faults: FaultHandler | None) -> None:
         self._control = control
         self._spawn_as = spawn_as
-        self._damage = damage
+        self._faults = faults
         self._ids: dict[int, int] = {}  # pid -> request id, for spawned processes that are alive
-        self._asked: set[int] = set()  # pids whose exit was requested
+        self._expected_exits: set[int] = set()  # pids whose exit was requested
         self._clock: Clock | None = None  # created by the first clock request
-        self._shortage = resources.Shortage(self._signal_all)
+        self._limiter = resources.ResourceLimiter(self._signal_all)
 
     @property
-    def turn_ms(self) -> int | None:
-        """The milliseconds until `turn` is next due, or None if it has no periodic work."""
-        clock = None if self._clock is None else self._clock.turn_ms
-        return min((one for one in (clock, self._shortage.turn_ms) if one is not None), default=None)
+    def next_tick_ms(self) -> int | None:
+        """The milliseconds until `tick` is next due, or None if it has no periodic work."""
+        clock = None if self._clock is None else self._clock.next_tick_ms
+        return min((one for one in (clock, self._limiter.next_tick_ms) if one is not None), default=None)
 
-    def turn(self) -> None:
-        self._shortage.turn()
+    def tick(self) -> None:
+        self._limiter.tick()
         if self._clock is not None:
-            self._clock.turn()
+            self._clock.tick()
 
     def send(self, message: dict[str, Any]) -> None:
         try:
             self._control.send(json.dumps(message).encode())
         except (BrokenPipeError, ConnectionResetError):
-            self.end()  # the harness is gone
+            self.exit()  # the harness is gone
 
-    def end(self) -> NoReturn:
-        if self._damage is not None:
-            self._damage.heal()
+    def exit(self) -> NoReturn:
+        if self._faults is not None:
+            self._faults.heal()
         os._exit(0)
 
     def handle(self, request: dict[str, Any], fds: list[int]) -> object:
@@ -179,8 +181,8 @@ class _Node:
             case "spawn":
                 if request["alone"]:
                     self._kill_all()
-                followed = self._clock is not None and self._clock.is_off
-                serves = self._damage is not None and self._damage.has_disk
+                followed = self._clock is not None and self._clock.is_skewed
+                serves = self._faults is not None and self._faults.has_disk
                 spawn: Spawn = spawn_forked if followed or serves else _spawn
                 if request["user"] is not None:
                     spawn = partial(self._spawn_as, request["user"])
@@ -189,19 +191,19 @@ class _Node:
                 if self._clock is not None and followed:
                     self._clock.accept(made)
             case "terminate":
-                pid = self._pid(request["id"])
+                pid = self._find_pid(request["id"])
                 if pid is not None:
-                    self._asked.add(pid)
+                    self._expected_exits.add(pid)
                     os.kill(pid, signal.SIGTERM)
             case "kill" if "id" in request:
-                pid = self._pid(request["id"])
+                pid = self._find_pid(request["id"])
                 if pid is not None:
-                    self._asked.add(pid)
+                    self._expected_exits.add(pid)
                     os.killpg(pid, signal.SIGKILL)
             case "kill":
                 self._kill_all()
             case "pause":
-                self._shortage.paused = True
+                self._limiter.paused = True
                 self._signal_all(signal.SIGSTOP)
                 # State D is an uninterruptible wait (a slow disk, or vfork waiting for a stopped child). With
                 # the signal pending, such a thread stops before it returns to user space.
@@ -209,29 +211,29 @@ class _Node:
             case "resume":
                 self._signal_all(signal.SIGCONT)
                 _await_threads("running", lambda state: state not in "T")
-                self._shortage.paused = False
+                self._limiter.paused = False
             case "starve":
-                self._shortage.set(resources.Scarcity(**request["scarcity"]))
+                self._limiter.set(resources.ResourceLimits(**request["scarcity"]))
             case "clock":
                 skew = Skew(**request["skew"])
-                self._on_clock(lambda clock: clock.set(skew))
+                self._call_clock(lambda clock: clock.set(skew))
             case "time":
-                main = self._pid(request["id"])
-                return None if main is None else self._on_clock(lambda clock: clock.ask(main))
+                main = self._find_pid(request["id"])
+                return None if main is None else self._call_clock(lambda clock: clock.read_time(main))
             case "reset":
                 return reset.reset(request["peers"], request["spared"])
             case "is paused":
-                return self._is_paused(self._pid(request["id"]))
+                return self._is_paused(self._find_pid(request["id"]))
             case "probe port":
                 return self._probe.port
             case "send probes":
                 self._probe.send(request["token"], request["sender"], request["to"], request["count"])
             case "receive probes":
                 return self._probe.receive(request["token"])
-            case _ if self._damage is not None:
-                told = self._damage.inflict(request)
+            case _ if self._faults is not None:
+                result = self._faults.handle_request(request)
                 self.reap()  # rule 3: a crash point may have triggered before it was cleared
-                return told
+                return result
             case op:
                 raise Refused(f"unknown request {op!r}")
         return None
@@ -242,31 +244,31 @@ class _Node:
 
     def _is_paused(self, pid: int | None) -> bool | None:
         # CPU throttling and the clock's tracer also stop and continue the process.
-        if self.turn_ms is not None or (self._clock is not None and self._clock.is_off):
+        if self.next_tick_ms is not None or (self._clock is not None and self._clock.is_skewed):
             return None
-        states = {state for process, _, state in _threads() if process == str(pid)} - {*"tZXD"}
+        states = {state for process, _, state in _list_threads() if process == str(pid)} - {*"tZXD"}
         return states == {"T"} if states else None
 
-    def _on_clock(self, do: Callable[[Clock], _Told]) -> _Told:
+    def _call_clock(self, do: Callable[[Clock], _Result]) -> _Result:
         from splitbrain.harness.worlds.clocks import node, vdso  # imported late: few nodes need it
 
         if self._clock is None:
             self._clock = node.Clock()
         try:
             return do(self._clock)
-        except vdso.Unfit as error:
+        except vdso.ClockUnsupported as error:
             raise Refused(str(error)) from error
 
     def reap(self) -> None:
         """Reap all exited children. If a crash point killed them, finish the power cut."""
-        while self._wait(os.WNOHANG):
+        while self._reap_one(os.WNOHANG):
             pass
-        if self._damage is not None and self._damage.has_no_power:
+        if self._faults is not None and self._faults.has_no_power:
             self._kill_all()
             for step in ("abort", "lose"):
-                self._damage.inflict({"op": step})
+                self._faults.handle_request({"op": step})
 
-    def _wait(self, options: int) -> bool:
+    def _reap_one(self, options: int) -> bool:
         try:
             pid, status = os.waitpid(-1, options)
         except ChildProcessError:
@@ -275,26 +277,26 @@ class _Node:
             return False
         if os.WIFSTOPPED(status):
             if self._clock is not None:
-                self._clock.stopped(pid, status)
+                self._clock.handle_stop(pid, status)
             return True
         if self._clock is not None:
-            self._clock.ended(pid)
+            self._clock.handle_exit(pid)
         if pid in self._ids:
-            asked = pid in self._asked or (self._damage is not None and self._damage.has_no_power)
-            self._asked.discard(pid)
+            asked = pid in self._expected_exits or (self._faults is not None and self._faults.has_no_power)
+            self._expected_exits.discard(pid)
             ended = self._ids.pop(pid)
-            left = [] if asked else self._left()
+            left = [] if asked else self._list_background_processes()
             self.send({"ended": ended, "status": status, "asked": asked, "left": left})
         return True
 
-    def _pid(self, process_id: int) -> int | None:
+    def _find_pid(self, process_id: int) -> int | None:
         return next((pid for pid, known in self._ids.items() if known == process_id), None)
 
-    def _left(self) -> list[str]:
+    def _list_background_processes(self) -> list[str]:
         """Return the names of background processes: those that were not spawned by a request."""
         spawned = {str(pid) for pid in self._ids}
         names: dict[str, str] = {}
-        for pid, thread, state in _threads():
+        for pid, thread, state in _list_threads():
             if pid not in spawned and state != "Z":
                 names.setdefault(pid, thread.partition(" ")[2])  # later threads may have names of their own
         return sorted(set(names.values()))
@@ -308,12 +310,14 @@ class _Node:
             pass  # no process to signal
 
     def _kill_all(self) -> None:
-        self._asked.update(self._ids)
+        self._expected_exits.update(self._ids)
         self._signal_all(signal.SIGKILL)
         # Orphans are reparented to the init, so when it has no children, the node has no processes.
-        while self._wait(0):
+        while self._reap_one(0):
             pass
-        self._shortage = resources.Shortage(self._signal_all)  # limits and a pause end with the processes
+        self._limiter = resources.ResourceLimiter(
+            self._signal_all
+        )  # limits and a pause end with the processes
 
 
 def _spawn(argv: list[str], env: dict[str, str], fds: list[int]) -> int:
@@ -348,13 +352,13 @@ def spawn_forked(argv: list[str], env: dict[str, str], fds: list[int], **child: 
         stdout=stdout,
         stderr=stderr,
         start_new_session=True,
-        **{"preexec_fn": _nothing, **child},
+        **{"preexec_fn": _do_nothing, **child},
     )
-    process.returncode = 0  # `_wait` reaps it, so Popen must not
+    process.returncode = 0  # `_reap_one` reaps it, so Popen must not
     return process.pid
 
 
-def _nothing() -> None:
+def _do_nothing() -> None:
     """Do nothing. Any `preexec_fn` makes Popen use fork, whereas vfork would block the init until exec."""
 
 
@@ -380,10 +384,10 @@ def _spawn_as(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -
         ):
             Path("/proc/self", name).write_text(content)
 
-    return spawn_forked(argv, {**env, **_home(ids)}, fds, preexec_fn=become)
+    return spawn_forked(argv, {**env, **_user_environment(ids)}, fds, preexec_fn=become)
 
 
-def spawn_by_root(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -> int:
+def spawn_as_with_root(user: str, argv: list[str], env: dict[str, str], fds: list[int]) -> int:
     """Start a program as `user`, after giving the node's files to that user. Requires real root."""
     import pwd
 
@@ -393,33 +397,33 @@ def spawn_by_root(user: str, argv: list[str], env: dict[str, str], fds: list[int
         raise Refused(f"there is no user {user!r} on the node") from None
     child = os.fork()  # the init may have to serve the FUSE file system meanwhile
     if child == 0:
-        for folder, folders, files in os.walk("."):
-            for name in (".", *folders, *files):
+        for directory, subdirectories, files in os.walk("."):
+            for name in (".", *subdirectories, *files):
                 with suppress(FileNotFoundError):  # a running system creates and deletes files
-                    os.lchown(os.path.join(folder, name), ids.pw_uid, ids.pw_gid)
+                    os.lchown(os.path.join(directory, name), ids.pw_uid, ids.pw_gid)
         os._exit(0)
     os.waitpid(child, 0)
     groups = os.getgrouplist(user, ids.pw_gid)
     return spawn_forked(
-        argv, {**env, **_home(ids)}, fds, user=ids.pw_uid, group=ids.pw_gid, extra_groups=groups
+        argv, {**env, **_user_environment(ids)}, fds, user=ids.pw_uid, group=ids.pw_gid, extra_groups=groups
     )
 
 
-def _home(ids: struct_passwd) -> dict[str, str]:
+def _user_environment(ids: struct_passwd) -> dict[str, str]:
     """Return the environment variables that describe a user: HOME, USER and LOGNAME."""
     return {"HOME": ids.pw_dir, "USER": ids.pw_name, "LOGNAME": ids.pw_name}
 
 
 def _await_threads(what: str, done: Callable[[str], bool]) -> None:
     deadline = time.monotonic() + STOP_TIMEOUT_SECONDS
-    while waiting := [(thread, state) for _, thread, state in _threads() if not done(state)]:
+    while waiting := [(thread, state) for _, thread, state in _list_threads() if not done(state)]:
         if time.monotonic() > deadline:
             names = ", ".join(f"{thread} (state {state})" for thread, state in waiting)
             raise Refused(f"not {what} after {STOP_TIMEOUT_SECONDS:g} s: {names}")
         time.sleep(0.0002)
 
 
-def _threads() -> Iterator[tuple[str, str, str]]:
+def _list_threads() -> Iterator[tuple[str, str, str]]:
     """Yield the pid, name and state (proc(5)) of every thread on the node, except the init's."""
     for process in Path("/proc").iterdir():
         if process.name.isdigit() and process.name != "1":

@@ -31,32 +31,32 @@ from typing import Any
 from splitbrain.harness.worlds.disk.mount import Disk
 from splitbrain.harness.worlds.node.init import Refused
 
-STEPS = ("unplug", "pause", "abort", "kill", "lose")
+POWER_CUT_STEPS = ("unplug", "pause", "abort", "kill", "lose")
 
 _INTERFACE = b"eth0"
 _GET_FLAGS, _SET_FLAGS, _UP = 0x8913, 0x8914, 0x1
 _FLAGS = struct.Struct("16sH14x")
 
 
-class Machine:
-    """A node's power supply and disk. Implements `node.init.Damage`."""
+class PowerAndDisk:
+    """A node's power supply and disk. Implements `node.init.FaultHandler`."""
 
     has_disk = True
 
-    def __init__(self, folder: str, silence: Callable[[bool], None] | None = None) -> None:
-        """`folder` is the directory that the disk covers.
+    def __init__(self, directory: str, silence: Callable[[bool], None] | None = None) -> None:
+        """`directory` is the directory that the disk covers.
 
         `silence(True)` disconnects the node, and `silence(False)` reconnects it. By default, they set its
         network interface down and up.
         """
-        self._disk = Disk(folder)
-        self._silence = silence or _pull_plug
+        self._disk = Disk(directory)
+        self._silence = silence or _set_interface_down
 
     @property
     def has_no_power(self) -> bool:
         return self._disk.has_no_power
 
-    def inflict(self, request: dict[str, Any]) -> object:
+    def handle_request(self, request: dict[str, Any]) -> object:
         match request["op"]:
             case "boot":
                 self._disk.boot()
@@ -76,12 +76,12 @@ class Machine:
             case "trap" if request["step"] is None:
                 self._disk.clear_trap()
             case "trap":
-                self._disk.set_trap(request["step"], self._cut_at_once)
+                self._disk.set_trap(request["step"], self._cut_power_now)
             case op:
                 raise Refused(f"unknown request {op!r}")
         return None
 
-    def _cut_at_once(self) -> None:
+    def _cut_power_now(self) -> None:
         """Cut the power for a crash point. This runs inside a disk request, so it cannot pause the node
         first."""
         self._silence(True)  # first, so that peers do not see the connections close
@@ -93,9 +93,9 @@ class Machine:
         """Do nothing: the mount and the interface disappear with the node."""
 
 
-def _pull_plug(out: bool) -> None:
-    """Set the node's network interface down if `out` is true, and up otherwise."""
+def _set_interface_down(down: bool) -> None:
+    """Set the node's network interface down if `down` is true, and up otherwise."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         _, flags = _FLAGS.unpack(fcntl.ioctl(sock, _GET_FLAGS, _FLAGS.pack(_INTERFACE, 0)))
-        flags = flags & ~_UP if out else flags | _UP
+        flags = flags & ~_UP if down else flags | _UP
         fcntl.ioctl(sock, _SET_FLAGS, _FLAGS.pack(_INTERFACE, flags))

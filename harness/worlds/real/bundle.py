@@ -46,33 +46,39 @@ _UNUSED = re.compile(
 """The parts of the standard library that are left out, because no node uses them or they need a display."""
 
 
-class Lacking(Exception):
+class MissingFileError(Exception):
     """An error for a file that the bundle needs and this machine lacks. The message includes the remedy."""
 
 
-def python() -> str:
+def python_path() -> str:
     """Return the path of the real interpreter, behind any virtual environment's symlink."""
     return os.path.realpath(sys.executable)
 
 
-def sources(*packages: str) -> list[str]:
+def list_sources(*packages: str) -> list[str]:
     """Return the source files of the given splitbrain packages, by default of all that nodes need."""
     return sorted(
-        file for package in packages or _PACKAGES for file in _files(str(ROOT / "splitbrain" / package))
+        file for package in packages or _PACKAGES for file in _list_files(str(ROOT / "splitbrain" / package))
     )
 
 
 @cache
-def programs() -> tuple[str, ...]:
+def list_programs() -> tuple[str, ...]:
     """Return the files of Python and the tools, without the shared libraries that they need."""
     found = [path for name in _PROGRAMS if (path := shutil.which(name))]
     if shutil.which("sh") is None:
-        raise Lacking("there is no sh on this machine")
-    files = {sys.executable, python(), *found, *(path for path in _ETC if os.path.exists(path)), _nftables()}
+        raise MissingFileError("there is no sh on this machine")
+    files = {
+        sys.executable,
+        python_path(),
+        *found,
+        *(path for path in _ETC if os.path.exists(path)),
+        _find_libnftables(),
+    }
     if (configuration := Path(sys.prefix, "pyvenv.cfg")).exists():
         files.add(str(configuration))
     stdlib = sysconfig.get_path("stdlib")
-    files.update(file for file in _files(stdlib) if not _UNUSED.match(file))
+    files.update(file for file in _list_files(stdlib) if not _UNUSED.match(file))
     # The installed splitbrain, not the metadata of a clone that happens to be the current directory.
     for distribution in importlib.metadata.distributions(
         name="splitbrain", path=[sysconfig.get_path("purelib")]
@@ -82,14 +88,14 @@ def programs() -> tuple[str, ...]:
     return tuple(sorted(files))
 
 
-def libraries(files: Iterable[str]) -> tuple[str, set[str]]:
+def find_libraries(files: Iterable[str]) -> tuple[str, set[str]]:
     """Return the dynamic loader, and all shared libraries that `files` need."""
     binaries = [file for file in files if _is_binary(file)]
     listed = subprocess.run(["ldd", *binaries], capture_output=True, text=True, check=False).stdout
     found = set(re.findall(r"^\t(?:\S+ => )?(/\S+) \(0x", listed, re.MULTILINE))
     loader = next((path for path in found if re.match(r"ld[-.]", os.path.basename(path))), None)
     if loader is None:
-        raise Lacking(f"ldd does not say what loads the libraries of {python()}")
+        raise MissingFileError(f"ldd does not say what loads the libraries of {python_path()}")
     return loader, found
 
 
@@ -104,24 +110,24 @@ def fingerprint(files: Iterable[str]) -> str:
     return digest.hexdigest()[:12]
 
 
-def pack(tar: tarfile.TarFile, folder: str, files: Iterable[str]) -> None:
-    """Add the files to the archive under `folder`, with all directories and symlinks that lead to them."""
+def pack(tar: tarfile.TarFile, directory: str, files: Iterable[str]) -> None:
+    """Add the files to the archive under `directory`, with all directories and symlinks that lead to them."""
     added: set[str] = set()
     for file in files:
-        for path in _way(file):
+        for path in _walk_path(file):
             if path not in added:
                 added.add(path)
-                tar.add(path, folder + path, recursive=False, filter=partial(_inside, path))
+                tar.add(path, directory + path, recursive=False, filter=partial(_make_link_relative, path))
 
 
-def _inside(path: str, member: tarfile.TarInfo) -> tarfile.TarInfo:
+def _make_link_relative(path: str, member: tarfile.TarInfo) -> tarfile.TarInfo:
     """Make an absolute symlink relative, so that it stays inside the bundle wherever that is unpacked."""
     if member.issym() and os.path.isabs(member.linkname):
         member.linkname = os.path.relpath(member.linkname, os.path.dirname(path))
     return member
 
 
-def _way(path: str) -> Iterator[str]:
+def _walk_path(path: str) -> Iterator[str]:
     """Yield the directories and symlinks that are needed to resolve `path`, and finally the file itself."""
     parts, at = Path(path).parts[1:], "/"
     for i, part in enumerate(parts):
@@ -129,15 +135,15 @@ def _way(path: str) -> Iterator[str]:
         yield at
         if os.path.islink(at):
             target = os.path.join(os.path.dirname(at), os.readlink(at))
-            yield from _way(os.path.join(os.path.normpath(target), *parts[i + 1 :]))
+            yield from _walk_path(os.path.join(os.path.normpath(target), *parts[i + 1 :]))
             return
 
 
-def _files(path: str) -> Iterator[str]:
+def _list_files(path: str) -> Iterator[str]:
     if os.path.isfile(path):
         yield path
-    for folder, _, names in os.walk(path):
-        yield from (os.path.join(folder, name) for name in names)
+    for directory, _, names in os.walk(path):
+        yield from (os.path.join(directory, name) for name in names)
 
 
 def _is_binary(path: str) -> bool:
@@ -145,12 +151,12 @@ def _is_binary(path: str) -> bool:
         return file.read(4) == b"\x7fELF"
 
 
-def _nftables() -> str:
+def _find_libnftables() -> str:
     """Return the path of libnftables. Raises Lacking if it is not installed."""
     try:
         ctypes.CDLL("libnftables.so.1")
     except OSError as error:
-        raise Lacking(
+        raise MissingFileError(
             f"libnftables is not installed ({error}). Install it: sudo apt-get install libnftables1"
         ) from error
     maps = Path("/proc/self/maps").read_text()
@@ -158,9 +164,11 @@ def _nftables() -> str:
     return os.path.join(os.path.dirname(file), "libnftables.so.1")  # the soname, a symlink to the mapped file
 
 
-def folders_of_libraries() -> list[str]:
+def list_library_directories() -> list[str]:
     """Return the top-level directories from which this process and its libraries may load files."""
-    folders = {"/usr", "/lib", "/lib64", "/opt", sys.prefix, sys.base_prefix, str(ROOT), os.getcwd()}
-    folders.update(os.path.abspath(path) for path in sys.path)
-    there = {folder for folder in folders if os.path.isdir(folder) and not os.path.islink(folder)}
+    directories = {"/usr", "/lib", "/lib64", "/opt", sys.prefix, sys.base_prefix, str(ROOT), os.getcwd()}
+    directories.update(os.path.abspath(path) for path in sys.path)
+    there = {
+        directory for directory in directories if os.path.isdir(directory) and not os.path.islink(directory)
+    }
     return sorted(one for one in there if not any(one.startswith(f"{other}/") for other in there))

@@ -41,18 +41,20 @@ class ClientHost:
         self._calls: dict[int, asyncio.Future[Any]] = {}
         self._numbers = itertools.count()
         self._lost: str | None = None
-        self._reading = asyncio.create_task(self._read(reader))
+        self._reading = asyncio.create_task(self._read_responses(reader))
         self._send(path)
 
     @classmethod
-    async def on(cls, sock: socket.socket, log: Path, path: Sequence[str] | None = None) -> ClientHost:
+    async def from_socket(
+        cls, sock: socket.socket, log: Path, path: Sequence[str] | None = None
+    ) -> ClientHost:
         """Create a ClientHost that takes ownership of `sock`, a socket connected to the process.
 
         `log` is the process's log file. `path` is the `sys.path` for it, by default the harness's own.
         """
         return cls(*await asyncio.open_connection(sock=sock), log, sys.path if path is None else path)
 
-    async def make(self, factory: Callable[..., Any], arguments: Sequence[Any]) -> Any:
+    async def create_client(self, factory: Callable[..., Any], arguments: Sequence[Any]) -> Any:
         """Create a client in the host process, and return its proxy."""
         name = getattr(factory, "__qualname__", repr(factory))
         try:
@@ -63,9 +65,9 @@ class ClientHost:
                 "module that can be imported, and its arguments plain data"
             ) from error
         number = next(self._numbers)
-        methods = await self._ask("make", number, order)
-        members = {method: _method(method) for method in methods}
-        return type(name, (_StandIn,), {**members, "close": _StandIn.close})(self, number)
+        methods = await self._request("make", number, order)
+        members = {method: _make_proxy_method(method) for method in methods}
+        return type(name, (_ClientProxy,), {**members, "close": _ClientProxy.close})(self, number)
 
     @property
     def has_ended(self) -> bool:
@@ -76,9 +78,9 @@ class ClientHost:
         """Close the socket, which makes the process exit. Idempotent."""
         self._reading.cancel()
         self._writer.transport.abort()
-        self._fail(ClientError("the cluster is closed"))
+        self._fail_pending(ClientError("the cluster is closed"))
 
-    def lose(self, why: str) -> None:
+    def disconnect(self, why: str) -> None:
         """Fail all calls because the clients' network is gone.
 
         Pending calls raise Indeterminate, since they may have taken effect. Later calls raise Disconnected.
@@ -86,24 +88,24 @@ class ClientHost:
         self._lost = why
         self._reading.cancel()
         self._writer.transport.abort()
-        self._fail(Indeterminate(why))
+        self._fail_pending(Indeterminate(why))
 
     async def call(self, client: int, method: str, arguments: Any, keywords: Any) -> Any:
-        return await self._ask("call", client, method, arguments, keywords)
+        return await self._request("call", client, method, arguments, keywords)
 
-    async def end(self, client: int) -> None:
+    async def close_client(self, client: int) -> None:
         if self._lost is None:
-            await self._ask("close", client)
+            await self._request("close", client)
 
-    async def _ask(self, kind: str, *order: Any) -> Any:
+    async def _request(self, kind: str, *order: Any) -> Any:
         if self._lost is not None:
             raise Disconnected(self._lost)
         call = next(self._numbers)
-        answer: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-        self._calls[call] = answer
+        response: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        self._calls[call] = response
         try:
             self._send((kind, call, *order))
-            return await answer
+            return await response
         except asyncio.CancelledError:
             if not self._writer.is_closing():
                 self._send(("cancel", call))
@@ -117,35 +119,35 @@ class ClientHost:
             raise ClientError(f"the process of the clients has ended (log: {self._log})")
         self._writer.write(len(data).to_bytes(LENGTH_BYTES) + data)
 
-    async def _read(self, reader: asyncio.StreamReader) -> None:
+    async def _read_responses(self, reader: asyncio.StreamReader) -> None:
         try:
             while True:
                 length = int.from_bytes(await reader.readexactly(LENGTH_BYTES))
                 message = await reader.readexactly(length)
-                answer = self._calls.get(int.from_bytes(message[:CALL_BYTES]))
-                if answer is None or answer.done():
+                response = self._calls.get(int.from_bytes(message[:CALL_BYTES]))
+                if response is None or response.done():
                     continue  # the call was cancelled
                 try:
                     outcome, value = pickle.loads(message[CALL_BYTES:])
                 except Exception as error:
                     outcome, value = "failed", f"its answer cannot be understood here: {raised(error)}"
                 if outcome == "ok":
-                    answer.set_result(value)
+                    response.set_result(value)
                 elif outcome == "indeterminate":
-                    answer.set_exception(Indeterminate(value[0], received=value[1]))
+                    response.set_exception(Indeterminate(value[0], received=value[1]))
                 else:
-                    answer.set_exception(_OUTCOMES[outcome](value))
+                    response.set_exception(_OUTCOMES[outcome](value))
         except (asyncio.IncompleteReadError, ConnectionResetError):
-            self._fail(ClientError(f"the process of the clients has ended (log: {self._log})"))
+            self._fail_pending(ClientError(f"the process of the clients has ended (log: {self._log})"))
             self._writer.transport.abort()
 
-    def _fail(self, why: Exception) -> None:
-        for answer in self._calls.values():
-            if not answer.done():
-                answer.set_exception(why)
+    def _fail_pending(self, why: Exception) -> None:
+        for response in self._calls.values():
+            if not response.done():
+                response.set_exception(why)
 
 
-class _StandIn:
+class _ClientProxy:
     """The base class of client proxies.
 
     Each proxy gets a subclass with the client's methods, so that `isinstance` checks against protocols work.
@@ -156,11 +158,11 @@ class _StandIn:
         self._client = client
 
     async def close(self) -> None:
-        await self._host.end(self._client)
+        await self._host.close_client(self._client)
 
 
-def _method(name: str) -> Callable[..., Any]:
-    async def call(self: _StandIn, *arguments: Any, **keywords: Any) -> Any:
+def _make_proxy_method(name: str) -> Callable[..., Any]:
+    async def call(self: _ClientProxy, *arguments: Any, **keywords: Any) -> Any:
         return await self._host.call(self._client, name, arguments, keywords)
 
     call.__name__ = name

@@ -11,16 +11,16 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.worlds import Exit, InjectionError, Link, Skew, cannot, node_logs
-from splitbrain.harness.worlds.links.reset import Stream
+from splitbrain.harness.worlds import Exit, InjectionError, Link, Skew, node_logs, unsupported_error
+from splitbrain.harness.worlds.links.reset import Connection
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
-from splitbrain.harness.worlds.real.control import Host, numbered
-from splitbrain.harness.worlds.resources import Scarcity
+from splitbrain.harness.worlds.real.control import NodeHandle, number_links
+from splitbrain.harness.worlds.resources import ResourceLimits
 
-CLOCKS = frozenset({"clock offset", "clock drift", "clock strobe", "clock reading"})
+CLOCK_CAPABILITIES = frozenset({"clock offset", "clock drift", "clock strobe", "clock reading"})
 """The clock capabilities of nodes with an init, if the kernel allows tracing (`worlds.clocks`)."""
 
-_LAST_WORDS_SECONDS = 5.0
+_SHUTDOWN_SECONDS = 5.0
 """How long to wait for the inits to kill their processes when the cluster closes."""
 
 _PROBE_SECONDS = 0.005
@@ -29,7 +29,7 @@ _PROBE_SECONDS = 0.005
 _LOG_CHECK_SECONDS = 0.1
 
 
-class OnHosts(ABC):
+class RealCluster(ABC):
     """The base class of clusters that control each node through its init. Bound to one event loop."""
 
     capabilities: frozenset[str]
@@ -40,7 +40,7 @@ class OnHosts(ABC):
         self.exits: list[Exit] = []
         self._directory = directory.resolve()
         self._index = {node: i for i, node in enumerate(self.nodes)}
-        self._hosts: dict[str, Host] = {}
+        self._hosts: dict[str, NodeHandle] = {}
         self._subscribers: list[Callable[[Exit], None]] = []
         self._client_hosts: dict[str | None, asyncio.Task[ClientHost]] = {}
         """The client host processes, by the node whose links they share. None is for the one outside all
@@ -90,25 +90,25 @@ class OnHosts(ABC):
     async def resume(self, node: str) -> None:
         await self._hosts[node].request({"op": "resume"})
 
-    async def starve(self, node: str, scarcity: Scarcity) -> None:
-        if lacking := scarcity.needs - self.capabilities:
-            raise cannot(self, *sorted(lacking))
+    async def starve(self, node: str, scarcity: ResourceLimits) -> None:
+        if missing := scarcity.needs - self.capabilities:
+            raise unsupported_error(self, *sorted(missing))
         await self._hosts[node].request({"op": "starve", "scarcity": asdict(scarcity)})
 
     async def set_clock(self, node: str, skew: Skew) -> None:
-        if lacking := skew.needs - self.capabilities:
-            raise cannot(self, *sorted(lacking))
+        if missing := skew.needs - self.capabilities:
+            raise unsupported_error(self, *sorted(missing))
         await self._hosts[node].request({"op": "clock", "skew": asdict(skew)})
 
     async def read_clock(self, node: str) -> float | None:
         if "clock reading" not in self.capabilities:
-            raise cannot(self, "clock reading")
-        return await self._hosts[node].offset()
+            raise unsupported_error(self, "clock reading")
+        return await self._hosts[node].read_clock_offset()
 
-    async def _end_nodes(self) -> None:
+    async def _kill_nodes(self) -> None:
         """Kill all processes and close the channels. Pending output reaches the logs before the responses."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(_LAST_WORDS_SECONDS):
+            async with asyncio.timeout(_SHUTDOWN_SECONDS):
                 kills = (host.request({"op": "kill"}) for host in self._hosts.values())
                 await asyncio.gather(*kills, return_exceptions=True)  # some inits may be gone
         for host in self._hosts.values():
@@ -117,7 +117,7 @@ class OnHosts(ABC):
     def on_exit(self, callback: Callable[[Exit], None]) -> None:
         self._subscribers.append(callback)
 
-    def _ended(self, record: Exit) -> None:
+    def _handle_exit(self, record: Exit) -> None:
         node_logs.cut(self.log(record.node))
         self.exits.append(record)
         for callback in self._subscribers:
@@ -134,15 +134,18 @@ class OnHosts(ABC):
         targets: dict[str, list[tuple[str, int]]] = {}
         for sender, receiver in links:
             targets.setdefault(sender, []).append((self.address(receiver), self._probe_ports[receiver]))
-        order = {"op": "send probes", "token": token, "count": count}
+        request = {"op": "send probes", "token": token, "count": count}
         await asyncio.gather(
-            *(self._hosts[node].request({**order, "sender": node, "to": to}) for node, to in targets.items())
+            *(
+                self._hosts[node].request({**request, "sender": node, "to": to})
+                for node, to in targets.items()
+            )
         )
         await asyncio.sleep(_PROBE_SECONDS)
 
     async def receive_probes(self, token: str) -> Mapping[Link, int]:
-        order = {"op": "receive probes", "token": token}
-        counts = await asyncio.gather(*(self._hosts[node].ask(order) for node in self.nodes))
+        request = {"op": "receive probes", "token": token}
+        counts = await asyncio.gather(*(self._hosts[node].ask(request) for node in self.nodes))
         return {
             (sender, receiver): count
             for receiver, senders in zip(self.nodes, counts, strict=True)
@@ -157,26 +160,26 @@ class OnHosts(ABC):
     async def reset(self, links: Iterable[Link]) -> int:
         """Reset the connections at both ends, because a cut link may keep the RST from reaching the peer."""
         links = set(links)
-        numbered(links, self._index)  # raises for an unknown link
+        number_links(links, self._index)  # raises for an unknown link
         peers: dict[str, set[str]] = {}
         for one, other in links:
             if self.running(one) and self.running(other):
                 peers.setdefault(one, set()).add(other)
                 peers.setdefault(other, set()).add(one)
-        told = await asyncio.gather(*(self._reset_at(node, others) for node, others in peers.items()))
-        return len({str(stream) for found in told for stream in found})
+        results = await asyncio.gather(*(self._reset_on_node(node, others) for node, others in peers.items()))
+        return len({str(stream) for found in results for stream in found})
 
-    async def _reset_at(self, node: str, others: Iterable[str]) -> Sequence[Stream]:
+    async def _reset_on_node(self, node: str, others: Iterable[str]) -> Sequence[Connection]:
         """Reset the node's connections to `others`, and return them."""
         addresses = sorted({address for other in others for address in self._all_addresses(other)})
         try:
-            return await self._reset_streams(node, addresses, self._spared_ports())
+            return await self._reset_connections(node, addresses, self._spared_ports())
         except InjectionError as error:
             raise InjectionError(f"the streams of {node} cannot be reset: {error}") from error
 
-    async def _reset_streams(
+    async def _reset_connections(
         self, node: str, peers: Sequence[str], spared: Sequence[int]
-    ) -> Sequence[Stream]:
+    ) -> Sequence[Connection]:
         """Have the node's init reset the connections. On a slow host, a new process would outlast the
         fault."""
         return await self._hosts[node].reset(peers, spared)
@@ -200,12 +203,12 @@ class OnHosts(ABC):
             self._client_hosts[at] = asyncio.create_task(self._start_client_host(at))
         # Concurrent callers share the task, so cancelling one of them must not cancel it.
         host = await asyncio.shield(self._client_hosts[at])
-        return await host.make(factory, arguments)
+        return await host.create_client(factory, arguments)
 
     @abstractmethod
     async def _start_client_host(self, at: str | None) -> ClientHost: ...
 
-    async def _end_clients(self) -> None:
+    async def _close_clients(self) -> None:
         for starting in self._client_hosts.values():
             starting.cancel()  # no-op for those that have started
             await asyncio.wait([starting])

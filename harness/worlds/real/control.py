@@ -1,4 +1,4 @@
-"""The harness's end of the control sockets: a `Channel` to the hub, and a `Host` for each node.
+"""The harness's end of the control sockets: a `Channel` to the hub, and a `NodeHandle` for each node.
 
 `netns.hub` and `node.init` define the messages. The `docker` and `ssh` worlds tunnel them (`node.framing`).
 Peers respond in request order, so a response, and any file descriptor that comes with it, belongs to the
@@ -20,7 +20,7 @@ from dataclasses import asdict
 from typing import Any, BinaryIO
 
 from splitbrain.harness.worlds import Completed, Exit, InjectionError, Link, SetupError, Shape
-from splitbrain.harness.worlds.links.reset import Stream
+from splitbrain.harness.worlds.links.reset import Connection
 
 _MESSAGE_BYTES_MAX = 1 << 20
 _ANSWER_TIMEOUT_SECONDS = 30.0
@@ -28,7 +28,7 @@ _ANSWER_TIMEOUT_SECONDS = 30.0
 killed."""
 
 
-class Unanswered(InjectionError):
+class RequestTimeout(InjectionError):
     """A timeout of a control request. The request may have taken effect, or may do so later."""
 
 
@@ -64,8 +64,8 @@ class Channel:
 
     async def ask(self, message: Mapping[str, Any]) -> Any:
         """Send a request, and return the result in its response. Raises InjectionError like `request`."""
-        _, told = await self._exchange(message, ())
-        return told
+        _, result = await self._exchange(message, ())
+        return result
 
     async def _exchange(self, message: Mapping[str, Any], fds: Sequence[int]) -> tuple[list[int], Any]:
         data = json.dumps(message).encode()
@@ -80,18 +80,18 @@ class Channel:
                 self.close()
             else:
                 break
-        answer: asyncio.Future[tuple[list[int], Any]] = self._loop.create_future()
-        self._waiting.append(answer)
+        response: asyncio.Future[tuple[list[int], Any]] = self._loop.create_future()
+        self._waiting.append(response)
         try:
             async with asyncio.timeout(_ANSWER_TIMEOUT_SECONDS):
-                return await answer
+                return await response
         except TimeoutError:
-            raise Unanswered(
+            raise RequestTimeout(
                 f"{self._peer} has not answered {message['op']!r} for {_ANSWER_TIMEOUT_SECONDS:g} s"
             ) from None
         except asyncio.CancelledError:
-            if answer.done() and not answer.cancelled() and answer.exception() is None:
-                _close_all(answer.result()[0])  # cancelled in the same loop iteration as the response
+            if response.done() and not response.cancelled() and response.exception() is None:
+                _close_all(response.result()[0])  # cancelled in the same loop iteration as the response
             raise
 
     def close(self) -> None:
@@ -104,9 +104,9 @@ class Channel:
             self._loop.remove_writer(self._sock.fileno())
             self._writable.set_result(None)
         self._sock.close()
-        for answer in self._waiting:
-            if not answer.done():
-                answer.set_exception(InjectionError(f"{self._peer} is gone"))
+        for response in self._waiting:
+            if not response.done():
+                response.set_exception(InjectionError(f"{self._peer} is gone"))
         self._on_lost()
 
     def _receive(self) -> None:
@@ -124,13 +124,13 @@ class Channel:
             if "ended" in message:
                 self._on_notice(message)
                 continue
-            answer = self._waiting.popleft()
-            if answer.done():  # the caller was cancelled
+            response = self._waiting.popleft()
+            if response.done():  # the caller was cancelled
                 _close_all(fds)
             elif "error" in message:
-                answer.set_exception(InjectionError(message["error"]))
+                response.set_exception(InjectionError(message["error"]))
             else:
-                answer.set_result((fds, message.get("told")))
+                response.set_result((fds, message.get("told")))
 
     async def _await_writable(self) -> None:
         if self._writable is None:
@@ -145,7 +145,7 @@ class Channel:
         self._writable = None
 
 
-class Host:
+class NodeHandle:
     """The harness's handle on one node: the channel to its init, and the processes spawned through it."""
 
     def __init__(self, node: str, sock: socket.socket, on_exit: Callable[[Exit], None]) -> None:
@@ -156,7 +156,9 @@ class Host:
         self._main: int | None = None
         self._closing = False
         self._killings: set[asyncio.Task[list[int]]] = set()
-        self._channel = Channel(sock, f"the init of {node}", self._ended, self._lost)
+        self._channel = Channel(
+            sock, f"the init of {node}", self._handle_exit_notice, self._handle_disconnect
+        )
 
     @property
     def running(self) -> bool:
@@ -169,7 +171,7 @@ class Host:
         """Send a request to the init, and return its result."""
         return await self._channel.ask(message)
 
-    async def offset(self) -> float | None:
+    async def read_clock_offset(self) -> float | None:
         """Return the offset of the wall clock of the node's process, in seconds.
 
         Returns None if the process is not running or is paused.
@@ -177,11 +179,11 @@ class Host:
         if self._main is None:
             return None
         before_ns = time.time_ns()
-        told = await self._channel.ask({"op": "time", "id": self._main})
+        result = await self._channel.ask({"op": "time", "id": self._main})
         after_ns = time.time_ns()
-        if told is None:
+        if result is None:
             return None
-        process_ns, host_ns = told
+        process_ns, host_ns = result
         if before_ns <= host_ns <= after_ns:  # the host's clock agrees with ours within the round trip
             return float(process_ns - host_ns) / 1e9
         return float(process_ns - (before_ns + after_ns) // 2) / 1e9
@@ -196,9 +198,11 @@ class Host:
             return None
         return paused
 
-    async def reset(self, peers: Sequence[str], spared: Sequence[int]) -> Sequence[Stream]:
+    async def reset(self, peers: Sequence[str], spared: Sequence[int]) -> Sequence[Connection]:
         """Reset the node's connections to the addresses `peers` (`links.reset`), and return them."""
-        found: Sequence[Stream] = await self._channel.ask({"op": "reset", "peers": peers, "spared": spared})
+        found: Sequence[Connection] = await self._channel.ask(
+            {"op": "reset", "peers": peers, "spared": spared}
+        )
         return found
 
     async def start(
@@ -245,8 +249,8 @@ class Host:
             # The command may have started even if the spawn request was cancelled.
             await self.request({"op": "kill", "id": process})
             if isinstance(error, TimeoutError):
-                words = f"{argv[0]} on {self._node} did not end within {timeout:g} s"
-                raise TimeoutError(words) from None
+                description = f"{argv[0]} on {self._node} did not end within {timeout:g} s"
+                raise TimeoutError(description) from None
             raise
         finally:
             for output in outputs:
@@ -283,34 +287,38 @@ class Host:
             await self._channel.request(request, [stdout, stderr])
         except InjectionError as error:
             self._running.pop(process, None)
-            if isinstance(error, Unanswered):
-                self._give_up(process)
+            if isinstance(error, RequestTimeout):
+                self._kill_abandoned(process)
             remedy = ". Is it installed, and in PATH?" if "[Errno 2]" in str(error) else ""
             raise SetupError(f"cannot start {argv[0]} on {self._node}: {error}{remedy}") from error
         return ended
 
-    def _give_up(self, process: int) -> None:
+    def _kill_abandoned(self, process: int) -> None:
         """Kill a process whose spawn request timed out. Requests are ordered, so this covers a late start."""
         killing = asyncio.create_task(self._channel.request({"op": "kill", "id": process}))
         self._killings.add(killing)
         killing.add_done_callback(self._killings.discard)
         killing.add_done_callback(lambda done: done.cancelled() or done.exception())  # the init may be gone
 
-    def _ended(self, notice: dict[str, Any]) -> None:
-        words = in_words(notice["status"])
+    def _handle_exit_notice(self, notice: dict[str, Any]) -> None:
+        description = format_wait_status(notice["status"])
         if notice["left"] and notice["status"] == 0:
-            words += (
+            description += (
                 f", and left {', '.join(notice['left'])} running in the background: "
                 "have it stay in the foreground"
             )
-        self._end(notice["ended"], notice["status"], words, notice["asked"])
+        self._record_exit(notice["ended"], notice["status"], description, notice["asked"])
 
-    def _lost(self) -> None:
-        words = "killed with its node" if self._closing else "lost: the init of its node is gone"
+    def _handle_disconnect(self) -> None:
+        description = "killed with its node" if self._closing else "lost: the init of its node is gone"
         for process in list(self._running):
-            self._end(process, int(signal.SIGKILL), words, self._closing, lost=not self._closing)
+            self._record_exit(
+                process, int(signal.SIGKILL), description, self._closing, lost=not self._closing
+            )
 
-    def _end(self, process: int, status: int, words: str, expected: bool, lost: bool = False) -> None:
+    def _record_exit(
+        self, process: int, status: int, description: str, expected: bool, lost: bool = False
+    ) -> None:
         ended = self._running.pop(process, None)
         if ended is None:
             return  # its spawn request had failed or timed out
@@ -318,10 +326,10 @@ class Host:
             ended.set_result(status)
         if process == self._main:
             self._main = None
-            self._on_exit(Exit(self._node, words, expected, lost))
+            self._on_exit(Exit(self._node, description, expected, lost))
 
 
-def numbered(links: Iterable[Link], numbers: Mapping[str, int]) -> list[tuple[int, int]]:
+def number_links(links: Iterable[Link], numbers: Mapping[str, int]) -> list[tuple[int, int]]:
     """Return the links as sorted pairs of node numbers. Raises InjectionError for an unknown link."""
     wanted = set(links)
     for sender, receiver in wanted:
@@ -330,18 +338,18 @@ def numbered(links: Iterable[Link], numbers: Mapping[str, int]) -> list[tuple[in
     return sorted((numbers[sender], numbers[receiver]) for sender, receiver in wanted)
 
 
-def shaped(
+def encode_shapes(
     links: Mapping[Link, Shape], numbers: Mapping[str, int]
 ) -> list[tuple[dict[str, float], list[tuple[int, int]]]]:
     """Encode shaped links for the hub: the fields of each shape, with its links as pairs of node numbers."""
-    numbered(links, numbers)
+    number_links(links, numbers)
     found: dict[Shape, list[tuple[int, int]]] = {}
     for (sender, receiver), shape in links.items():
         found.setdefault(shape, []).append((numbers[sender], numbers[receiver]))
     return [(asdict(shape), pairs) for shape, pairs in found.items()]
 
 
-def in_words(status: int) -> str:
+def format_wait_status(status: int) -> str:
     """Format a wait status (wait(2)), for example as "exit status 1" or "killed by SIGSEGV"."""
     code = os.waitstatus_to_exitcode(status)
     if code >= 0:

@@ -16,41 +16,41 @@ from typing import Any
 from splitbrain.harness.worlds import SetupError
 
 
-class Inside(socket.socket):
+class InsideSocket(socket.socket):
     """A socket that was created inside the cluster's network, and is therefore exempt from the guard."""
 
 
 _DIALLING = ("socket.connect", "socket.sendto", "socket.sendmsg")
 
-_fenced: Counter[str] = Counter()
+_guarded: Counter[str] = Counter()
 """The number of open clusters by guarded address prefix: "198.18.0.", or "172.18.0.2." for one address."""
 
 
-def put_up(prefix: str) -> None:
+def guard(prefix: str) -> None:
     """Forbid this process to dial addresses that start with `prefix`."""
-    _listen()
-    _fenced[prefix] += 1
+    _install_hook()
+    _guarded[prefix] += 1
 
 
-def take_down(prefix: str) -> None:
-    """Undo one call of `put_up`."""
-    _fenced[prefix] -= 1
+def release(prefix: str) -> None:
+    """Undo one call of `guard`."""
+    _guarded[prefix] -= 1
 
 
 @cache
-def _listen() -> None:
+def _install_hook() -> None:
     """Install the audit hook, once. Audit hooks cannot be removed."""
-    sys.addaudithook(_dialled)
+    sys.addaudithook(_check_dial)
 
 
-def _dialled(event: str, arguments: tuple[Any, ...]) -> None:
-    if event not in _DIALLING or isinstance(arguments[0], Inside):
+def _check_dial(event: str, arguments: tuple[Any, ...]) -> None:
+    if event not in _DIALLING or isinstance(arguments[0], InsideSocket):
         return
     host = arguments[1][0] if isinstance(arguments[1], tuple) else ""
     if not isinstance(host, str):
         return
     host = host.removeprefix("::ffff:")
-    if any(f"{host}.".startswith(prefix) for prefix, count in _fenced.items() if count):
+    if any(f"{host}.".startswith(prefix) for prefix, count in _guarded.items() if count):
         raise SetupError(
             f"{host} is an address of the cluster's own network, and this process is outside of it: make the "
             "client with `await cluster.client(...)`, or connect with `cluster.connect`"

@@ -1,4 +1,4 @@
-"""Power and disk faults for clusters whose inits have a `power.Machine`."""
+"""Power and disk faults for clusters whose inits have a `power.PowerAndDisk`."""
 
 from __future__ import annotations
 
@@ -7,18 +7,20 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import cast
 
-from splitbrain.harness.worlds import Cluster, CrashStep, DiskCondition, Exit, InjectionError, Limited
-from splitbrain.harness.worlds.disk import corruption as rot
-from splitbrain.harness.worlds.node.power import STEPS
-from splitbrain.harness.worlds.real.cluster import OnHosts
+from splitbrain.harness.worlds import BaseCluster, Cluster, CrashStep, DiskCondition, Exit, InjectionError
+from splitbrain.harness.worlds.disk import corruption
+from splitbrain.harness.worlds.node.power import POWER_CUT_STEPS
+from splitbrain.harness.worlds.real.cluster import RealCluster
 
-DISKS = frozenset({"power", "slow disk", "full disk", "failing disk", "read-only disk", "flush trap"})
-"""The capabilities that a `power.Machine` adds."""
-ROT = frozenset({"rotten disk", "misdirected disk"})
-"""The disk corruption capabilities. They need only Python on the node, and no `power.Machine`."""
+DISK_CAPABILITIES = frozenset(
+    {"power", "slow disk", "full disk", "failing disk", "read-only disk", "flush trap"}
+)
+"""The capabilities that a `power.PowerAndDisk` adds."""
+CORRUPTION_CAPABILITIES = frozenset({"rotten disk", "misdirected disk"})
+"""The disk corruption capabilities. They need only Python on the node, and no `power.PowerAndDisk`."""
 
 
-class OnDisks(OnHosts, Limited):
+class DiskFaultCluster(RealCluster, BaseCluster):
     """The base class of clusters that can inject power and disk faults. `capabilities` lists the supported
     ones."""
 
@@ -31,7 +33,7 @@ class OnDisks(OnHosts, Limited):
 
     @property
     def _has_disks(self) -> bool:
-        return self.capabilities >= DISKS
+        return self.capabilities >= DISK_CAPABILITIES
 
     async def _boot_node(self, node: str) -> None:
         """Mount the node's disk and connect its network. Call this before starting its process."""
@@ -44,7 +46,7 @@ class OnDisks(OnHosts, Limited):
             await super().power_off(node)
         if self.running(node):
             await self.clear_traps(node)
-            for step in STEPS:
+            for step in POWER_CUT_STEPS:
                 await self._hosts[node].request({"op": step})
 
     async def set_trap(
@@ -70,8 +72,8 @@ class OnDisks(OnHosts, Limited):
         await self.clear_traps(node)
         await super().stop(node, timeout)
 
-    def _ended(self, record: Exit) -> None:
-        super()._ended(record)
+    def _handle_exit(self, record: Exit) -> None:
+        super()._handle_exit(record)
         sprung = self._traps.pop(record.node, None)
         if sprung is not None and record.expected:
             sprung()
@@ -89,32 +91,32 @@ class OnDisks(OnHosts, Limited):
     async def rot(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
         if "rotten disk" not in self.capabilities:
             return await super().rot(node, record, files)
-        return await self._damage(node, "rot", files)
+        return await self._corrupt(node, "rot", files)
 
     async def misdirect(self, node: str, record: str, files: Sequence[str] = ("**",)) -> str | None:
         if "misdirected disk" not in self.capabilities:
             return await super().misdirect(node, record, files)
-        return await self._damage(node, "misdirect", files)
+        return await self._corrupt(node, "misdirect", files)
 
-    async def _damage(self, node: str, kind: str, files: Sequence[str]) -> str | None:
+    async def _corrupt(self, node: str, kind: str, files: Sequence[str]) -> str | None:
         cluster = cast(Cluster, self)
-        program = self._program(node, inspect.getsource(rot))
+        program = self._python_command(node, inspect.getsource(corruption))
         done = await cluster.run(node, [*program, kind, f"{cluster.home(node)}/data", *files])
         return done.check().stdout.decode() or None
 
-    def _program(self, node: str, code: str) -> Sequence[str]:
+    def _python_command(self, node: str, code: str) -> Sequence[str]:
         """Return the command that runs `code` on the node. The code may import only the standard library."""
         return [*self.python(node), "-S", "-c", code]
 
     async def wipe(self, node: str) -> None:
-        await self._take_out(node)
+        await self._unmount_disk(node)
         await super().wipe(node)
 
     async def exchange(self, node: str, other: str) -> None:
         for one in (node, other):
-            await self._take_out(one)
+            await self._unmount_disk(one)
         await super().exchange(node, other)
 
-    async def _take_out(self, node: str) -> None:
+    async def _unmount_disk(self, node: str) -> None:
         if self._has_disks:
             await self._hosts[node].request({"op": "settle"})

@@ -36,7 +36,7 @@ def find(name: str) -> Package | None:
         return None
     # A namespace package may be in several directories.
     places = [Path(place) for place in spec.submodule_search_locations or [spec.origin or name]]
-    for provider in _providers().get(name, ()):
+    for provider in _distributions_by_import_name().get(name, ()):
         distribution = importlib.metadata.distribution(provider)
         files = list(installed_files(distribution))
         # An editable install lists only a pointer to its sources.
@@ -97,6 +97,6 @@ def installed_files(distribution: Distribution) -> Iterator[File]:
 
 
 @functools.cache
-def _providers() -> Mapping[str, list[str]]:
+def _distributions_by_import_name() -> Mapping[str, list[str]]:
     """Return the names of the distributions that provide each import name."""
     return importlib.metadata.packages_distributions()

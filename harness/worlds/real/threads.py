@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 _Result = TypeVar("_Result")
 
 
-async def on_thread(
+async def run_on_thread(
     function: Callable[..., _Result], *arguments: Any, threads: Executor | None = None
 ) -> _Result:
     """Run a blocking function on a thread. On cancellation, wait for it to finish so that no work outlives
@@ -24,14 +24,14 @@ async def on_thread(
         raise
 
 
-async def made_on_thread(
+async def create_on_thread(
     make: Callable[..., _Result], *arguments: Any, undo: Callable[[_Result], None], threads: Executor
 ) -> _Result:
     """Run a slow constructor on a thread. On cancellation, return at once and pass a late result to
     `undo`."""
     call = threads.submit(make, *arguments)
 
-    def forget(made: Future[_Result]) -> None:
+    def undo_result(made: Future[_Result]) -> None:
         if made.exception() is None:
             undo(made.result())
 
@@ -39,5 +39,5 @@ async def made_on_thread(
         return await asyncio.shield(asyncio.wrap_future(call))
     except asyncio.CancelledError:
         if not call.cancel():
-            call.add_done_callback(forget)
+            call.add_done_callback(undo_result)
         raise

@@ -23,8 +23,8 @@ from splitbrain.harness.worlds.sim import sandbox
 from splitbrain.harness.worlds.sim.cluster import SIM_CAPABILITIES, SimCluster
 from splitbrain.harness.worlds.sim.departures import Departure, Departures
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
-from splitbrain.harness.worlds.sim.output import output
-from splitbrain.harness.worlds.sim.watchdog import watched
+from splitbrain.harness.worlds.sim.output import route_output
+from splitbrain.harness.worlds.sim.watchdog import detect_endless_callbacks
 
 _Result = TypeVar("_Result")
 
@@ -61,7 +61,7 @@ class Sim:
         raises.
         """
         loop = self.loop = SimulatedLoop()
-        with sandbox.fences(loop), output(loop), watched(loop):
+        with sandbox.isolate(loop), route_output(loop), detect_endless_callbacks(loop):
             return loop.run(main)
 
     async def open(self, nodes: tuple[str, ...], directory: Path, seed: int) -> SimCluster:

@@ -43,7 +43,7 @@ class Clock:
         """The speed of the monotonic clock, relative to virtual time."""
         return self._rate_ppb / PPB
 
-    def run_at(self, rate: float) -> None:
+    def set_rate(self, rate: float) -> None:
         """Set the rate of the monotonic clock, and reschedule its pending timers. The rate must be
         positive."""
         rate_ppb = round(rate * PPB)
@@ -52,13 +52,13 @@ class Clock:
         self._base_ns, self._since_ns, self._rate_ppb = self.monotonic_ns(), self._loop.now_ns, rate_ppb
         timers = [t for t in self._loop.timers() if isinstance(t, Timer) and t.clock is self]
         for timer in timers:
-            timer.when_ns = max(self._loop.now_ns, self.until(timer.due_ns))
-        self._loop.set_anew(timers)
+            timer.when_ns = max(self._loop.now_ns, self.to_virtual_time(timer.due_ns))
+        self._loop.reschedule(timers)
 
     def skew(self, skew: Skew) -> None:
         """Replace the clock's current skew with `skew`."""
-        self.run_at(skew.rate)
-        self.wall_offset_ns = skew.off_ns(0)
+        self.set_rate(skew.rate)
+        self.wall_offset_ns = skew.offset_ns_at(0)
         self._skew = skew if skew.drift or skew.strobe else None
         self._skewed_ns = self._loop.now_ns
 
@@ -71,13 +71,13 @@ class Clock:
     def wall_ns(self) -> int:
         off_ns = self.wall_offset_ns
         if self._skew is not None:
-            off_ns = self._skew.off_ns(self._loop.now_ns - self._skewed_ns)
+            off_ns = self._skew.offset_ns_at(self._loop.now_ns - self._skewed_ns)
         return EPOCH_NS + self._loop.now_ns + off_ns
 
     def call_at(self, when_ns: int, callback: Callable[[], None]) -> Timer:
-        at_ns, context = max(self._loop.now_ns, self.until(when_ns)), contextvars.copy_context()
+        at_ns, context = max(self._loop.now_ns, self.to_virtual_time(when_ns)), contextvars.copy_context()
         timer = Timer(at_ns, callback, (), context, context.get(CURRENT), self, when_ns)
-        self._loop.set(timer)
+        self._loop.schedule(timer)
         return timer
 
     async def sleep(self, duration_ns: int) -> None:
@@ -93,7 +93,7 @@ class Clock:
         finally:
             timer.cancel()
 
-    def until(self, when_ns: int) -> int:
+    def to_virtual_time(self, when_ns: int) -> int:
         """Return the virtual time at which the monotonic clock first reads `when_ns`."""
         left_ns = when_ns - self._base_ns
         if self._rate_ppb != PPB:

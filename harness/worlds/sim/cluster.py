@@ -37,9 +37,9 @@ from splitbrain.harness.worlds import (
     SetupError,
     Shape,
     Skew,
-    cannot,
+    unsupported_error,
 )
-from splitbrain.harness.worlds.resources import SCARCITY, Scarcity
+from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES, ResourceLimits
 from splitbrain.harness.worlds.sim.clock import Clock
 from splitbrain.harness.worlds.sim.departures import Departures
 from splitbrain.harness.worlds.sim.disk import Disk
@@ -47,14 +47,14 @@ from splitbrain.harness.worlds.sim.hosts import Host
 from splitbrain.harness.worlds.sim.ledger import Audited, Ledger
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.network import Network, ProcessNetwork
-from splitbrain.harness.worlds.sim.output import Log, LogFile
-from splitbrain.harness.worlds.sim.process import Details, Process, harness_context
-from splitbrain.harness.worlds.sim.programs import Ports, Program, Telling, Watch, started_by
-from splitbrain.harness.worlds.sim.randomness import Stream
+from splitbrain.harness.worlds.sim.output import LogFile, LogWriter
+from splitbrain.harness.worlds.sim.process import ExceptionContext, Process, harness_context
+from splitbrain.harness.worlds.sim.programs import Ports, Program, StepRecorder, Watch, load_program
+from splitbrain.harness.worlds.sim.randomness import RandomStream
 
 SIM_CAPABILITIES = frozenset(CAPABILITIES) - {
     *("commands", "clients", "users", "clock reading"),
-    *SCARCITY,
+    *RESOURCE_CAPABILITIES,
     *("jitter", "corruption", "bandwidth", "protocols"),
 }
 
@@ -62,7 +62,7 @@ CRASH_EXIT_CODE = 70
 """The exit code of a process that ends with an exception (sysexits.h: EX_SOFTWARE)."""
 
 
-_Trap = tuple[CrashStep, str, Callable[[], None] | None]
+_CrashPoint = tuple[CrashStep, str, Callable[[], None] | None]
 
 
 class _Node:
@@ -77,7 +77,7 @@ class _Node:
         self.watch: Watch | None = None
         self.ended = asyncio.Event()
         self.log: LogFile | None = None
-        self.traps: list[_Trap] = []
+        self.traps: list[_CrashPoint] = []
         self.lives = 0
 
 
@@ -111,14 +111,14 @@ class SimCluster:
         self._closed = False
         self._tells = tells
         self._probes: dict[Link, int] = {}
-        clocks = Stream(seed, "clocks")
+        clocks = RandomStream(seed, "clocks")
         for number, name in enumerate(nodes, 1):
             host = Host(name, f"10.0.{number >> 8}.{number & 255}", number)
             self._network.add(host)
             # Each machine has a different uptime.
             clock = Clock(loop, clocks.below(10**15, number))
             self._nodes[name] = _Node(host, Disk(name, loop, seed, departures), clock, directory / name)
-        loop.on_error = self._unhandled
+        loop.on_error = self._log_unhandled
 
     # --- Inspection
 
@@ -183,24 +183,24 @@ class SimCluster:
             raise SetupError(f"{node} is running already")
         if self._closed:
             raise SetupError(f"{node}: the cluster is closed")
-        make = started_by(argv)
+        make = load_program(argv)
         process = at.process = self._new_process(at, argv, env)
         try:
-            program = _program(process, make)
+            program = _create_program(process, make)
         except SystemExit as error:  # as argparse does
             process.exit(error.code)
             return
         except Exception as error:
-            self._report(process, error)
+            self._log_crash(process, error)
             process.exit(_exit_code(error))
             return
-        at.watch = self._watch(program)
+        at.watch = self._get_watch(program)
         if at.watch is not None:
             at.watch.started(node, program)
-            process.observer = self._observer(node, at.watch)
+            process.observer = self._make_observer(node, at.watch)
         assert process.network is not None
-        ports = Ports(at.clock, at.disk.of(process), process.network, process.random)
-        self._loop.start(process, self._live(process, program, ports))
+        ports = Ports(at.clock, at.disk.port_for(process), process.network, process.random)
+        self._loop.start(process, self._run_program(process, program, ports))
         if self.violation is not None:
             self._loop.pause(process)
 
@@ -218,15 +218,15 @@ class SimCluster:
         process.wall_ns, process.monotonic_ns = at.clock.wall_ns, at.clock.monotonic_ns
         process.log = at.log.write
         process.network = ProcessNetwork(self._network, at.host, process)
-        process.ended = lambda status: self._end(node, status, expected=process.stopping)
+        process.ended = lambda status: self._end_process(node, status, expected=process.stopping)
         return process
 
-    async def _live(self, process: Process, program: Program, ports: Ports) -> None:
+    async def _run_program(self, process: Process, program: Program, ports: Ports) -> None:
         """Run the program as the process's main task, and exit the process with its result."""
         try:
             code: object = await program(ports)
         except Exception as error:
-            self._report(process, error)
+            self._log_crash(process, error)
             code = _exit_code(error)
         process.exit(code)
 
@@ -238,7 +238,7 @@ class SimCluster:
         terminate = process.signals.get(signal.SIGTERM)
         process.stopping = True
         if terminate is None:
-            self._end(node, "killed by SIGTERM", expected=True)
+            self._end_process(node, "killed by SIGTERM", expected=True)
             return
         terminate()
         try:
@@ -248,7 +248,7 @@ class SimCluster:
             await self.kill(node)
 
     async def kill(self, node: str) -> None:
-        self._end(node, "killed by SIGKILL", expected=True)
+        self._end_process(node, "killed by SIGKILL", expected=True)
 
     async def pause(self, node: str) -> None:
         process = self._nodes[node].process
@@ -276,9 +276,9 @@ class SimCluster:
         if at.process is not None:
             self._loop.kill(at.process)
         at.disk.cut_power()
-        self._end(at.host.name, status, expected=True)
+        self._end_process(at.host.name, status, expected=True)
 
-    def _end(self, node: str, status: str, *, expected: bool) -> None:
+    def _end_process(self, node: str, status: str, *, expected: bool) -> None:
         """Kill the node's process, if any, then clean up and report the exit in the harness's context."""
         at = self._nodes[node]
         process = at.process
@@ -286,12 +286,12 @@ class SimCluster:
             return
         at.process = None
         self._loop.kill(process)
-        with self._loop.outside():
-            harness_context().run(self._bury, at, process, Exit(node, status, expected))
+        with self._loop.as_harness():
+            harness_context().run(self._clean_up_process, at, process, Exit(node, status, expected))
 
-    def _bury(self, at: _Node, process: Process, record: Exit) -> None:
+    def _clean_up_process(self, at: _Node, process: Process, record: Exit) -> None:
         if at.host.up:
-            self._network.process_ended(at.host, process)
+            self._network.close_sockets_of(at.host, process)
             at.disk.process_died()
         self._disarm(at)
         if at.watch is not None:
@@ -306,22 +306,22 @@ class SimCluster:
     # --- Other faults
 
     async def cut(self, links: Iterable[Link]) -> None:
-        self._network.cut(self._known(list(links)))
+        self._network.cut(self._check_links(list(links)))
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
-        self._known(links)
-        if lacking := frozenset[str]().union(*(one.needs() for one in links.values())) - self.capabilities:
-            can = ", ".join(CAPABILITIES[name] for name in sorted(lacking))
+        self._check_links(links)
+        if missing := frozenset[str]().union(*(one.needs() for one in links.values())) - self.capabilities:
+            can = ", ".join(CAPABILITIES[name] for name in sorted(missing))
             raise InjectionError(f"the sim world cannot {can}")
         self._network.shape(links)
 
-    async def starve(self, node: str, scarcity: Scarcity) -> None:
-        raise cannot(self, *SCARCITY)
+    async def starve(self, node: str, scarcity: ResourceLimits) -> None:
+        raise unsupported_error(self, *RESOURCE_CAPABILITIES)
 
     async def reset(self, links: Iterable[Link]) -> int:
-        return self._network.reset(self._known(set(links)))
+        return self._network.reset(self._check_links(set(links)))
 
-    def _known(self, links: Collection[Link]) -> Collection[Link]:
+    def _check_links(self, links: Collection[Link]) -> Collection[Link]:
         """Return `links` after checking that they all exist. Raises InjectionError."""
         for source, target in links:
             if source == target or source not in self._nodes or target not in self._nodes:
@@ -373,31 +373,31 @@ class SimCluster:
         if at.process is None:
             raise InjectionError(f"{node} is not running")
         at.traps.append((step, record, sprung))
-        at.disk.on_step = partial(self._stepped, node)
+        at.disk.on_step = partial(self._handle_disk_step, node)
 
     async def clear_traps(self, node: str) -> None:
         self._disarm(self._nodes[node])
 
-    def _stepped(self, node: str, step: CrashStep, file: str, data: bytes) -> None:
+    def _handle_disk_step(self, node: str, step: CrashStep, file: str, data: bytes) -> None:
         """Trigger the crash points that match the step which the node's disk has just reached."""
         at = self._nodes[node]
         records = frozenset() if at.watch is None else at.watch.records(node, file, data)
         reached = [trap for trap in at.traps if trap[1] in ("any", *records)]
-        self._spring(at, [trap for trap in reached if trap[0] == step])
+        self._trigger(at, [trap for trap in reached if trap[0] == step])
         if step == "synced" and any(trap[0] == "sent" for trap in reached):
             # The process reacts to the sync within this callback, so the next one runs after its sends.
-            with self._loop.outside():
-                harness_context().run(self._loop.call_soon, self._sent, at, reached)
+            with self._loop.as_harness():
+                harness_context().run(self._loop.call_soon, self._trigger_after_send, at, reached)
 
-    def _sent(self, at: _Node, reached: Sequence[_Trap]) -> None:
-        self._spring(at, [trap for trap in reached if trap[0] == "sent" and trap in at.traps])
+    def _trigger_after_send(self, at: _Node, reached: Sequence[_CrashPoint]) -> None:
+        self._trigger(at, [trap for trap in reached if trap[0] == "sent" and trap in at.traps])
 
-    def _spring(self, at: _Node, traps: Sequence[_Trap]) -> None:
+    def _trigger(self, at: _Node, traps: Sequence[_CrashPoint]) -> None:
         if traps:
             self._power_off(at, f"power cut when {traps[0][1]} was {traps[0][0]}")
         for _, _, sprung in traps:
             if sprung is not None:
-                with self._loop.outside():
+                with self._loop.as_harness():
                     harness_context().run(sprung)
 
     def _disarm(self, at: _Node) -> None:
@@ -421,17 +421,17 @@ class SimCluster:
         raise SetupError(f"the sim world cannot {CAPABILITIES['clients']}: connect with `cluster.connect`")
 
     def steps(self) -> Sequence[Mapping[str, Any]]:
-        return [step for one in self.watches.values() if isinstance(one, Telling) for step in one.told()]
+        return [step for one in self.watches.values() if isinstance(one, StepRecorder) for step in one.told()]
 
     async def close(self) -> None:
         if not self._closed:
             self._closed = True
             for node in self.nodes:
-                self._end(node, "killed by SIGKILL", expected=True)
+                self._end_process(node, "killed by SIGKILL", expected=True)
 
     # --- Invariant checks and error reports
 
-    def _watch(self, program: Any) -> Watch | None:
+    def _get_watch(self, program: Any) -> Watch | None:
         """Return the watch that all programs of this type share, or None if the program has none."""
         make = getattr(program, "watch", None)
         if make is None:
@@ -439,29 +439,29 @@ class SimCluster:
         kind = type(program)
         if kind not in self.watches:
             watch = self.watches[kind] = make()
-            if self._tells and isinstance(watch, Telling):
+            if self._tells and isinstance(watch, StepRecorder):
                 watch.tell(self._loop.time)
             if isinstance(watch, Audited):
-                watch.report_to(Ledger(self._violate_soon))
+                watch.report_to(Ledger(self._report_violation_soon))
         return self.watches[kind]
 
-    def _observer(self, node: str, watch: Watch) -> Callable[[], None]:
+    def _make_observer(self, node: str, watch: Watch) -> Callable[[], None]:
         observe = watch.observe
 
-        def look() -> None:
+        def check_invariants() -> None:
             try:
                 observe(node)
             except Exception as error:
-                self._violated(f"{error} (seen on {node})")
+                self._report_violation(f"{error} (seen on {node})")
 
-        return look
+        return check_invariants
 
-    def _violate_soon(self, what: str) -> None:
+    def _report_violation_soon(self, what: str) -> None:
         """Report a violation after the current callback, which may belong to a process."""
-        with self._loop.outside():
-            self._loop.call_soon(self._violated, what, context=harness_context())
+        with self._loop.as_harness():
+            self._loop.call_soon(self._report_violation, what, context=harness_context())
 
-    def _violated(self, what: str) -> None:
+    def _report_violation(self, what: str) -> None:
         if self.violation is not None:
             return
         self.violation = what
@@ -472,14 +472,20 @@ class SimCluster:
         for callback in self._violation_callbacks:
             callback(what)
 
-    def _report(self, process: Process, error: BaseException) -> None:
+    def _log_crash(self, process: Process, error: BaseException) -> None:
         """Write the exception that ended a process to its log."""
         if getattr(error, "code", None) is None:
-            process.log("".join(traceback.format_exception(error.with_traceback(_own(error.__traceback__)))))
+            process.log(
+                "".join(
+                    traceback.format_exception(
+                        error.with_traceback(_strip_simulator_frames(error.__traceback__))
+                    )
+                )
+            )
         else:
             process.log(f"{error}\n")
 
-    def _unhandled(self, process: Process | None, context: Details) -> None:
+    def _log_unhandled(self, process: Process | None, context: ExceptionContext) -> None:
         error = context.get("exception")
         lines = [f"{context['message']}\n"]
         if isinstance(error, BaseException):
@@ -490,9 +496,9 @@ class SimCluster:
             process.log("".join(lines))
 
 
-def _program(process: Process, make: Callable[[], Program]) -> Program:
+def _create_program(process: Process, make: Callable[[], Program]) -> Program:
     """Call the program's factory with the process's environment, and with its log as stdout and stderr."""
-    log = Log(process)
+    log = LogWriter(process)
     harness, os.environ = os.environ, process.environ  # type: ignore[assignment]
     try:
         with redirect_stdout(log), redirect_stderr(log):
@@ -501,7 +507,7 @@ def _program(process: Process, make: Callable[[], Program]) -> Program:
         os.environ = harness  # noqa: B003 (it is the same as before)
 
 
-def _own(trace: TracebackType | None) -> TracebackType | None:
+def _strip_simulator_frames(trace: TracebackType | None) -> TracebackType | None:
     """Strip the simulator's frames from the start of a traceback."""
     own = trace
     while own is not None and Path(own.tb_frame.f_code.co_filename).parent == Path(__file__).parent:

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from splitbrain.harness.worlds import ORDINARY, Shape
-from splitbrain.harness.worlds.sim.randomness import Stream
+from splitbrain.harness.worlds.sim.randomness import RandomStream
 
 Kind = Literal["lost", "twice", "late"]
 
@@ -41,7 +41,7 @@ class Departures:
     listed: Mapping[tuple[str, int], Departure] | None = None
     """The departures to replay, by place and event number. None means that they are drawn."""
     happened: dict[tuple[str, int], Departure] = field(default_factory=dict)
-    _streams: dict[str, Stream] = field(default_factory=dict)
+    _streams: dict[str, RandomStream] = field(default_factory=dict)
 
     def at(self, place: str, number: int, shape: Shape) -> Departure | None:
         """Return and record the departure of event `number` at `place`, or None if the event is normal."""
@@ -58,7 +58,7 @@ class Departures:
     def _draw(self, place: str, number: int, shape: Shape) -> Departure | None:
         stream = self._streams.get(place)
         if stream is None:
-            stream = self._streams[place] = Stream(self.seed, place)
+            stream = self._streams[place] = RandomStream(self.seed, place)
         chance = stream.uniform(number)
         delay_ns_max = int(shape.delay_ms_max * MILLISECOND)
         if chance < shape.lost:

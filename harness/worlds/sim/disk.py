@@ -35,7 +35,7 @@ from splitbrain.harness.worlds import ORDINARY, CrashStep, DiskCondition, Shape
 from splitbrain.harness.worlds.sim.departures import Departures
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.process import Process
-from splitbrain.harness.worlds.sim.randomness import Stream
+from splitbrain.harness.worlds.sim.randomness import RandomStream
 
 MILLISECOND = 1_000_000
 
@@ -67,34 +67,35 @@ class _File:
 
     content: bytearray | None = None
     """The contents that processes see, or None if they see no file."""
-    safe: bytearray | None = None
+    durable: bytearray | None = None
     """The durable contents, or None if the file does not durably exist."""
     changes: list[_Change] = field(default_factory=list)
-    """The unsynced changes that turn `safe` into `content`, in order."""
+    """The unsynced changes that turn `durable` into `content`, in order."""
     synced: int = 0
     """The number of changes that have become durable so far."""
 
-    def do(self, change: _Change) -> None:
-        self.content = _changed(self.content, change)
+    def apply(self, change: _Change) -> None:
+        self.content = _apply_change(self.content, change)
         self.changes.append(change)
 
-    def show_what_is_safe(self) -> None:
+    def rebuild_content(self) -> None:
         """Rebuild the visible contents from the durable contents and the unsynced changes."""
-        self.content = None if self.safe is None else bytearray(self.safe)
+        self.content = None if self.durable is None else bytearray(self.durable)
         for change in self.changes:
-            self.content = _changed(self.content, change)
+            self.content = _apply_change(self.content, change)
 
-    def make_safe(self, upto: int) -> None:
+    def make_durable(self, upto: int) -> None:
         """Make the file's first `upto` changes durable, counted from its creation."""
         count = max(0, upto - self.synced)
         for change in self.changes[:count]:
-            self.safe = _changed(self.safe, change)
+            self.durable = _apply_change(self.durable, change)
         del self.changes[:count]
         self.synced += count
 
 
 class Disk:
-    """One node's disk, which outlives the node's processes. `of` returns the disk port for a process."""
+    """One node's disk, which outlives the node's processes. `port_for` returns the disk port for a
+    process."""
 
     def __init__(self, node: str, loop: SimulatedLoop, seed: int, departures: Departures) -> None:
         self.condition: DiskCondition = "ordinary"
@@ -103,7 +104,7 @@ class Disk:
         persisted."""
         self._loop = loop
         self._departures = departures
-        self._chance = Stream(seed, f"{node} disk")
+        self._random = RandomStream(seed, f"{node} disk")
         self._moment = (0, 0)
         self._place = f"{node} sync"
         self._syncs = 0
@@ -111,7 +112,7 @@ class Disk:
         self._replacing: dict[str, _Change] = {}
         """The replacements in progress, by file name. Each may or may not have taken effect."""
 
-    def of(self, process: Process) -> ProcessDisk:
+    def port_for(self, process: Process) -> ProcessDisk:
         return ProcessDisk(self, process)
 
     # --- What processes do
@@ -122,72 +123,72 @@ class Disk:
         )
 
     def read(self, name: str) -> bytes:
-        return bytes(self._content(name))
+        return bytes(self._get_content(name))
 
     def append(self, name: str, data: bytes) -> None:
         self._check_writable(name)
-        file = self._files.setdefault(_checked(name), _File())
+        file = self._files.setdefault(_check_name(name), _File())
         if self.condition == "full" and data:
-            file.do(_Change("append", bytes(data[: self._draw(len(data))])))
-            raise _error(errno.ENOSPC, name)
-        file.do(_Change("append", bytes(data)))
+            file.apply(_Change("append", bytes(data[: self._draw(len(data))])))
+            raise _os_error(errno.ENOSPC, name)
+        file.apply(_Change("append", bytes(data)))
 
     def truncate(self, name: str, size: int) -> None:
-        self._content(name)
+        self._get_content(name)
         self._check_writable(name)
-        self._files[name].do(_Change("truncate", size=size))
+        self._files[name].apply(_Change("truncate", size=size))
 
     def remove(self, name: str) -> None:
-        self._content(name)
+        self._get_content(name)
         self._check_writable(name)
-        self._files[name].do(_Change("remove"))
+        self._files[name].apply(_Change("remove"))
 
     async def sync(self, name: str) -> None:
-        self._content(name)
+        self._get_content(name)
         file = self._files[name]
         upto = file.synced + len(file.changes)
         written = list(file.changes)
-        self._tell("written", name, written)
-        await self._take_time()
+        self._report_step("written", name, written)
+        await self._await_latency()
         if self.condition == "failing":
-            self._drop(file, upto - file.synced)
-            raise _error(errno.EIO, name)
-        file.make_safe(upto)
-        self._tell("synced", name, written)
+            self._drop_writes(file, upto - file.synced)
+            raise _os_error(errno.EIO, name)
+        file.make_durable(upto)
+        self._report_step("synced", name, written)
 
     async def replace(self, name: str, data: bytes) -> None:
         self._check_writable(name)
         if self.condition == "full":
-            raise _error(errno.ENOSPC, _checked(name))
+            raise _os_error(errno.ENOSPC, _check_name(name))
         change = _Change("replace", bytes(data))
-        self._replacing[_checked(name)] = change
-        self._tell("written", name, [change])
-        await self._take_time()
+        self._replacing[_check_name(name)] = change
+        self._report_step("written", name, [change])
+        await self._await_latency()
         del self._replacing[name]
         if self.condition == "failing":
             if self._draw(2):  # it was the directory's flush that failed
-                self._files.setdefault(name, _File()).do(change)
-            raise _error(errno.EIO, name)
+                self._files.setdefault(name, _File()).apply(change)
+            raise _os_error(errno.EIO, name)
         file = self._files.setdefault(name, _File())
-        file.do(change)
-        file.make_safe(file.synced + len(file.changes))
-        self._tell("synced", name, [change])
+        file.apply(change)
+        file.make_durable(file.synced + len(file.changes))
+        self._report_step("synced", name, [change])
 
     def _check_writable(self, name: str) -> None:
         if self.condition == "read-only":
-            raise _error(errno.EROFS, _checked(name))
+            raise _os_error(errno.EROFS, _check_name(name))
 
-    def _content(self, name: str) -> bytearray:
-        file = self._files.get(_checked(name))
+    def _get_content(self, name: str) -> bytearray:
+        file = self._files.get(_check_name(name))
         if file is None or file.content is None:
-            raise _error(errno.ENOENT, name)
+            raise _os_error(errno.ENOENT, name)
         return file.content
 
-    def _tell(self, step: CrashStep, name: str, changes: list[_Change]) -> None:
+    def _report_step(self, step: CrashStep, name: str, changes: list[_Change]) -> None:
         if self.on_step is not None:
             self.on_step(step, name, b"".join(change.data for change in changes))
 
-    async def _take_time(self) -> None:
+    async def _await_latency(self) -> None:
         self._syncs += 1
         duration_ns = SYNC_NS
         shape = SLOW if self.condition == "slow" else ORDINARY
@@ -196,13 +197,13 @@ class Disk:
             duration_ns += departure.delay_ns
         await asyncio.sleep(duration_ns / 1e9)
 
-    def _drop(self, file: _File, count: int) -> None:
+    def _drop_writes(self, file: _File, count: int) -> None:
         """Zero random sectors in the durable version of the first `count` unsynced changes, after a failed
         sync."""
-        offset = 0 if file.safe is None else len(file.safe)
+        offset = 0 if file.durable is None else len(file.durable)
         for number, change in enumerate(file.changes[: max(0, count)]):
             if change.kind == "append":
-                file.changes[number] = replace(change, data=self._with_holes(change.data, offset))
+                file.changes[number] = replace(change, data=self._zero_sectors(change.data, offset))
                 offset += len(change.data)
 
     # --- What a nemesis does
@@ -212,7 +213,7 @@ class Disk:
         kept."""
         for name, change in self._replacing.items():
             if self._draw(2):
-                self._files.setdefault(name, _File()).do(change)
+                self._files.setdefault(name, _File()).apply(change)
         self._replacing.clear()
 
     def wipe(self) -> None:
@@ -226,10 +227,10 @@ class Disk:
     def cut_power(self) -> None:
         """Discard a random part of the unsynced changes. The node's process must be dead."""
         for name, change in self._replacing.items():
-            self._files.setdefault(name, _File()).do(change)
+            self._files.setdefault(name, _File()).apply(change)
         self._replacing.clear()
         for name, file in list(self._files.items()):
-            left = self._left(file)
+            left = self._draw_survivor(file)
             if left is None:
                 del self._files[name]
             else:
@@ -239,11 +240,11 @@ class Disk:
         """Flip one bit of the file's durable contents. Return the byte's offset, or None if there are
         none."""
         file = self._files.get(name)
-        if file is None or not file.safe:
+        if file is None or not file.durable:
             return None
-        at = self._draw(len(file.safe))
-        file.safe[at] ^= 1 << self._draw(8)
-        file.show_what_is_safe()
+        at = self._draw(len(file.durable))
+        file.durable[at] ^= 1 << self._draw(8)
+        file.rebuild_content()
         return at
 
     def misdirect(self, name: str) -> tuple[int, int] | None:
@@ -252,36 +253,40 @@ class Disk:
         Returns None if the file is too short.
         """
         file = self._files.get(name)
-        sectors = 0 if file is None or file.safe is None else (len(file.safe) - TAIL_BYTES) // SECTOR_BYTES
-        if file is None or file.safe is None or sectors < 2:
+        sectors = (
+            0 if file is None or file.durable is None else (len(file.durable) - TAIL_BYTES) // SECTOR_BYTES
+        )
+        if file is None or file.durable is None or sectors < 2:
             return None
         source = self._draw(sectors)
         target = (source + 1 + self._draw(sectors - 1)) % sectors
         source_at, target_at = source * SECTOR_BYTES, target * SECTOR_BYTES
-        file.safe[target_at : target_at + SECTOR_BYTES] = file.safe[source_at : source_at + SECTOR_BYTES]
-        file.safe[source_at : source_at + SECTOR_BYTES] = bytes(SECTOR_BYTES)
-        file.show_what_is_safe()
+        file.durable[target_at : target_at + SECTOR_BYTES] = file.durable[
+            source_at : source_at + SECTOR_BYTES
+        ]
+        file.durable[source_at : source_at + SECTOR_BYTES] = bytes(SECTOR_BYTES)
+        file.rebuild_content()
         return source_at, target_at
 
-    def _left(self, file: _File) -> bytearray | None:
+    def _draw_survivor(self, file: _File) -> bytearray | None:
         """Draw the contents that the file has after a power cut, or None if it is gone."""
         survivors = self._draw(len(file.changes) + 1)
-        left = file.safe
+        left = file.durable
         for change in file.changes[:survivors]:
-            left = _changed(left, change)
+            left = _apply_change(left, change)
         if survivors < len(file.changes):
             change = file.changes[survivors]
             if change.kind == "append" and self._draw(2):
                 left = bytearray() if left is None else left
-                left += self._torn(change.data, len(left))
+                left += self._tear(change.data, len(left))
         return left
 
-    def _torn(self, data: bytes, offset: int) -> bytes:
+    def _tear(self, data: bytes, offset: int) -> bytes:
         if self._draw(2):
             return data[: self._draw(len(data) + 1)]
-        return self._with_holes(data, offset)
+        return self._zero_sectors(data, offset)
 
-    def _with_holes(self, data: bytes, offset: int) -> bytes:
+    def _zero_sectors(self, data: bytes, offset: int) -> bytes:
         """Return `data`, written at `offset`, with random sectors zeroed."""
         left = bytearray(data)
         begin = 0
@@ -298,10 +303,10 @@ class Disk:
         moment, draws = self._moment
         draws = draws + 1 if moment == self._loop.now_ns else 0
         self._moment = (self._loop.now_ns, draws)
-        return self._chance.below(limit, self._loop.now_ns << 16 | draws & 0xFFFF)
+        return self._random.below(limit, self._loop.now_ns << 16 | draws & 0xFFFF)
 
 
-def _changed(content: bytearray | None, change: _Change) -> bytearray | None:
+def _apply_change(content: bytearray | None, change: _Change) -> bytearray | None:
     """Return the file's contents after a change. May modify `content` in place."""
     if change.kind == "remove":
         return None
@@ -316,7 +321,7 @@ def _changed(content: bytearray | None, change: _Change) -> bytearray | None:
     return content
 
 
-def _checked(name: str) -> str:
+def _check_name(name: str) -> str:
     parts = name.split("/")
     if len(parts) > 2 or not all(part and not part.startswith(".") for part in parts):
         raise ValueError(
@@ -325,7 +330,7 @@ def _checked(name: str) -> str:
     return name
 
 
-def _error(number: int, name: str) -> OSError:
+def _os_error(number: int, name: str) -> OSError:
     return OSError(number, os.strerror(number), name)
 
 

@@ -18,7 +18,7 @@ from splitbrain.harness.worlds.sim.process import NotSimulated, current_process
 if TYPE_CHECKING:
     from splitbrain.harness.worlds.sim.network import Listener, ProcessNetwork
 
-_CHANGES_NOTHING = frozenset(
+_IGNORED_OPTIONS = frozenset(
     {"backlog", "family", "flags", "keep_alive", "proto", "reuse_address", "reuse_port", "start_serving"}
 )
 """The options that are accepted because they make no difference in a simulation."""
@@ -38,7 +38,7 @@ class Endpoints(asyncio.BaseEventLoop):
         port: int | None = None,
         **options: Any,
     ) -> tuple[asyncio.Transport, asyncio.BaseProtocol]:
-        network = self._network("create_connection", options)
+        network = self._get_network("create_connection", options)
         transport = await network.connect(protocol_factory, (network.resolve(host), port or 0))
         return transport, transport.get_protocol()
 
@@ -49,8 +49,10 @@ class Endpoints(asyncio.BaseEventLoop):
         port: int | None = None,
         **options: Any,
     ) -> Server:
-        network = self._network("create_server", options)
-        return Server(self, await network.listen(protocol_factory, (_own(network, host), port or 0)))
+        network = self._get_network("create_server", options)
+        return Server(
+            self, await network.listen(protocol_factory, (_resolve_bind_address(network, host), port or 0))
+        )
 
     async def create_datagram_endpoint(  # type: ignore[override]
         self,
@@ -59,11 +61,13 @@ class Endpoints(asyncio.BaseEventLoop):
         remote_addr: tuple[str, int] | None = None,
         **options: Any,
     ) -> tuple[asyncio.DatagramTransport, asyncio.DatagramProtocol]:
-        network = self._network("create_datagram_endpoint", options)
+        network = self._get_network("create_datagram_endpoint", options)
         host, port = local_addr or (None, 0)
         remote = None if remote_addr is None else (network.resolve(remote_addr[0]), remote_addr[1])
         protocol = protocol_factory()
-        transport = await network.datagrams(lambda: protocol, (_own(network, host), port), remote)
+        transport = await network.datagrams(
+            lambda: protocol, (_resolve_bind_address(network, host), port), remote
+        )
         return transport, protocol
 
     async def getaddrinfo(
@@ -76,24 +80,24 @@ class Endpoints(asyncio.BaseEventLoop):
         proto: int = 0,
         flags: int = 0,
     ) -> Any:
-        network = self._network("getaddrinfo", {})
+        network = self._get_network("getaddrinfo", {})
         name = host.decode() if isinstance(host, bytes) else host
         kind = socket.SocketKind(type) if type else socket.SOCK_STREAM
         return [(socket.AF_INET, kind, proto, "", (network.resolve(name), int(port or 0)))]
 
-    def _network(self, call: str, options: dict[str, Any]) -> ProcessNetwork:
+    def _get_network(self, call: str, options: dict[str, Any]) -> ProcessNetwork:
         """Return the calling process's network port. Raises NotSimulated for the harness or an unsupported
         option."""
         process = current_process()
         if process is None or process.network is None:
             raise self.refuse(call, "Cluster.connect, from outside of the processes")
         for name, value in options.items():
-            if value and name not in _CHANGES_NOTHING:
+            if value and name not in _IGNORED_OPTIONS:
                 raise self.refuse(f"{call}({name}=...)", "plain streams and datagrams")
         return process.network
 
 
-def _own(network: ProcessNetwork, host: str | None) -> str:
+def _resolve_bind_address(network: ProcessNetwork, host: str | None) -> str:
     """Resolve the address to bind to. An empty host means all interfaces."""
     return "0.0.0.0" if host in (None, "", "::") else network.resolve(host)
 
@@ -113,16 +117,16 @@ _REFUSED = {
 """The loop methods that are not simulated, keyed by the alternative that the error suggests."""
 
 
-def _refusing(name: str, use: str) -> Callable[..., NoReturn]:
-    def refused(self: Endpoints, *args: Any, **kwargs: Any) -> NoReturn:
+def _make_refusing_method(name: str, use: str) -> Callable[..., NoReturn]:
+    def refuse(self: Endpoints, *args: Any, **kwargs: Any) -> NoReturn:
         raise self.refuse(f"loop.{name}", use)
 
-    return refused
+    return refuse
 
 
 for _use, _names in _REFUSED.items():
     for _name in _names:
-        setattr(Endpoints, _name, _refusing(_name, _use))
+        setattr(Endpoints, _name, _make_refusing_method(_name, _use))
 
 
 class Server(asyncio.AbstractServer):
@@ -131,7 +135,7 @@ class Server(asyncio.AbstractServer):
     def __init__(self, loop: asyncio.AbstractEventLoop, listener: Listener) -> None:
         self._loop = loop
         self._listener: Listener | None = listener
-        self.sockets = (Bound(listener.address),)
+        self.sockets = (BoundSocket(listener.address),)
 
     def get_loop(self) -> asyncio.AbstractEventLoop:
         return self._loop
@@ -160,7 +164,7 @@ class Server(asyncio.AbstractServer):
         """Return at once, because `close` is immediate."""
 
 
-class Bound:
+class BoundSocket:
     """A stand-in for a listening socket in `Server.sockets`. It supports only `getsockname`."""
 
     family = socket.AF_INET
@@ -172,11 +176,11 @@ class Bound:
         return self._address
 
 
-def no_such_host(name: str) -> OSError:
+def unknown_host_error(name: str) -> OSError:
     """Return the error for resolving an unknown host name."""
     return socket.gaierror(socket.EAI_NONAME, f"{name}: Name or service not known")
 
 
-def no_route(address: str) -> OSError:
+def no_route_error(address: str) -> OSError:
     """Return the error for sending to an address that no host has."""
     return OSError(errno.EHOSTUNREACH, f"{address}: No route to host")

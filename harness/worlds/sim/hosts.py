@@ -8,7 +8,7 @@ from splitbrain.harness.worlds import ORDINARY, Shape
 
 if TYPE_CHECKING:
     from splitbrain.harness.worlds.sim.network import DatagramSocket, Listener
-    from splitbrain.harness.worlds.sim.streams import End
+    from splitbrain.harness.worlds.sim.streams import ConnectionEnd
 
 MILLISECOND = 1_000_000
 
@@ -29,12 +29,12 @@ class Host:
         self.up = True
         self.listeners: dict[int, Listener] = {}
         self.sockets: dict[int, DatagramSocket] = {}
-        self.ends: dict[End, None] = {}
+        self.ends: dict[ConnectionEnd, None] = {}
         self.wires: dict[Host, Wire] = {}
         """The outgoing wires by target host. Each is created on first use."""
         self._last_port = EPHEMERAL_PORTS[1]
 
-    def ephemeral_port(self) -> int:
+    def allocate_port(self) -> int:
         """Return the next ephemeral port that is not bound."""
         low, high = EPHEMERAL_PORTS
         while True:
@@ -42,18 +42,18 @@ class Host:
             if self._last_port not in self.listeners and self._last_port not in self.sockets:
                 return self._last_port
 
-    def listener(self, address: str, port: int) -> Listener | None:
+    def find_listener(self, address: str, port: int) -> Listener | None:
         """Return the listener that accepts connections to this address and port, if any."""
         found = self.listeners.get(port)
-        return found if found is not None and _takes(found.address[0], address) else None
+        return found if found is not None and _is_bound_to(found.address[0], address) else None
 
-    def socket(self, address: str, port: int) -> DatagramSocket | None:
+    def find_socket(self, address: str, port: int) -> DatagramSocket | None:
         """Return the socket that receives datagrams for this address and port, if any."""
         found = self.sockets.get(port)
-        return found if found is not None and _takes(found.address[0], address) else None
+        return found if found is not None and _is_bound_to(found.address[0], address) else None
 
 
-def _takes(bound: str, address: str) -> bool:
+def _is_bound_to(bound: str, address: str) -> bool:
     return bound in (ANY_ADDRESS, address)
 
 
@@ -80,14 +80,14 @@ class Wire:
         self.back = self
         """The wire in the opposite direction."""
 
-    def take_shape(self, shape: Shape) -> None:
+    def set_shape(self, shape: Shape) -> None:
         """Apply `shape` to packets that are sent from now on."""
         self.shape = shape
         self.latency_ns = self.ordinary_latency_ns + round(shape.latency_ms * MILLISECOND)
 
-    def passes(self) -> bool:
+    def is_open(self) -> bool:
         """Return whether packets can arrive: the target is powered on, and the wire is not cut."""
         return self.target.up and not self.cut
 
-    def passes_both_ways(self) -> bool:
+    def is_open_both_ways(self) -> bool:
         return self.target.up and not self.cut and not self.back.cut

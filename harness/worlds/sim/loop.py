@@ -46,8 +46,8 @@ from splitbrain.harness.worlds.sim import reaper
 from splitbrain.harness.worlds.sim.endpoints import Endpoints
 from splitbrain.harness.worlds.sim.process import (
     CURRENT,
-    Details,
-    Handler,
+    ExceptionContext,
+    ExceptionHandler,
     Process,
     current_process,
     harness_context,
@@ -60,7 +60,7 @@ _Result = TypeVar("_Result")
 LIVELOCK_CALLBACKS = 1_000_000
 """The number of callbacks within one instant that counts as a livelock."""
 
-LOOK_CALLBACKS = 100_000
+CHECK_CALLBACKS = 100_000
 """The number of callbacks between two garbage collections, each of which also checks for a livelock."""
 
 ENDING_SECONDS = 60.0
@@ -150,7 +150,7 @@ class SimulatedLoop(Endpoints):
         """A running hash of which process ran at which time. Equal traces indicate equal runs."""
         self.callbacks = 0
         """The number of callbacks that have run."""
-        self.on_error: Callable[[Process | None, Details], None] | None = None
+        self.on_error: Callable[[Process | None, ExceptionContext], None] | None = None
         """The callback for unhandled exceptions. Without one, they are logged."""
         self._queue: list[tuple[int, int, Callback]] = []
         self._when_idle: deque[Callable[[], object]] = deque()
@@ -158,13 +158,13 @@ class SimulatedLoop(Endpoints):
         self._numbers = 0
         self._moment_began = 0
         """The value of `callbacks` at the start of the current instant."""
-        self._look_at = LOOK_CALLBACKS
+        self._check_at = CHECK_CALLBACKS
         self._failure: BaseException | None = None
         self._dead: list[Any] = []
         """Tasks and asynchronous generators of dead processes."""
         self._over = False
         self._harness_signals: dict[int, Any] = {}
-        self.set_exception_handler(self._unhandled)
+        self.set_exception_handler(self._handle_unhandled)
 
     # --- Running
 
@@ -187,7 +187,7 @@ class SimulatedLoop(Endpoints):
                     asyncio.set_event_loop(None)
                     self.close()
 
-    def asking(self) -> Process | None:
+    def calling_process(self) -> Process | None:
         """Return the simulated process that the calling code belongs to, or None for the harness.
 
         Other threads, such as a progress bar or an abandoned checker, always belong to the harness.
@@ -203,7 +203,7 @@ class SimulatedLoop(Endpoints):
     def refuse(self, call: str, use: str) -> NotSimulated:
         """Return the error for a call that is not simulated. If a process made the call, also fail the
         simulation."""
-        where = caller(sys._getframe(1))
+        where = find_caller(sys._getframe(1))
         if self.running is None:
             return NotSimulated(f"{call} at {where}: in a simulation, use {use}")
         error = NotSimulated(f"{self.running.name} calls {call} at {where}: a simulated process uses {use}")
@@ -211,7 +211,7 @@ class SimulatedLoop(Endpoints):
         return error
 
     @contextmanager
-    def outside(self) -> Iterator[None]:
+    def as_harness(self) -> Iterator[None]:
         """Attribute the code in the block to the harness, even though a process's callback is running."""
         process, self.running = self.running, None
         try:
@@ -239,7 +239,7 @@ class SimulatedLoop(Endpoints):
             try:
                 callback.context.run(function, *callback.args)
             except BaseException as error:
-                self._raised(callback, error)
+                self._handle_callback_error(callback, error)
             if process is not None:
                 self.running = None
                 trace = self.trace * _TRACE_FACTOR + self.now_ns
@@ -247,8 +247,8 @@ class SimulatedLoop(Endpoints):
                 if process.observer is not None:
                     process.observer()
             self.callbacks += 1
-            if self.callbacks >= self._look_at:
-                self._look()
+            if self.callbacks >= self._check_at:
+                self._check_progress()
         if self._failure is not None:
             failure, self._failure = self._failure, None
             raise failure
@@ -269,16 +269,20 @@ class SimulatedLoop(Endpoints):
                 while queue and queue[0][0] == when_ns:
                     ready.append(pop(queue)[2])
                 return
-        raise Deadlock(f"nothing is left to do at {self.now_ns / 1e9:.9f} s:\n{self._waiting()}")
+        raise Deadlock(
+            f"nothing is left to do at {self.now_ns / 1e9:.9f} s:\n{self._describe_waiting_tasks()}"
+        )
 
-    def _look(self) -> None:
+    def _check_progress(self) -> None:
         """Check for a livelock, and collect garbage."""
-        self._look_at = self.callbacks + LOOK_CALLBACKS
+        self._check_at = self.callbacks + CHECK_CALLBACKS
         if self.callbacks - self._moment_began >= LIVELOCK_CALLBACKS:
-            raise Livelock(f"no end of callbacks at {self.now_ns / 1e9:.9f} s:\n{self._waiting()}")
+            raise Livelock(
+                f"no end of callbacks at {self.now_ns / 1e9:.9f} s:\n{self._describe_waiting_tasks()}"
+            )
         gc.collect()
 
-    def _raised(self, callback: Callback, error: BaseException) -> None:
+    def _handle_callback_error(self, callback: Callback, error: BaseException) -> None:
         """Handle an exception that escaped from a callback."""
         if isinstance(error, KeyboardInterrupt):
             self.running = None
@@ -294,7 +298,7 @@ class SimulatedLoop(Endpoints):
         what = getattr(callback.function, "__qualname__", "a callback")
         self.call_exception_handler({"message": f"Exception in callback {what}", "exception": error})
 
-    def _unhandled(self, loop: asyncio.AbstractEventLoop, context: Details) -> None:
+    def _handle_unhandled(self, loop: asyncio.AbstractEventLoop, context: ExceptionContext) -> None:
         error = context.get("exception")
         process = self.running
         task = context.get("task", context.get("future"))
@@ -307,13 +311,15 @@ class SimulatedLoop(Endpoints):
         elif self._over and not isinstance(task, Task):
             pass  # a future that is collected at shutdown may have belonged to a dead process
         elif process is not None and process.exception_handler is not None:
-            self._handled_by(process, process.exception_handler, context)
+            self._call_process_handler(process, process.exception_handler, context)
         elif self.on_error is not None:
             self.on_error(process, context)
         else:
             self.default_exception_handler(context)
 
-    def _handled_by(self, process: Process, handler: Handler, context: Details) -> None:
+    def _call_process_handler(
+        self, process: Process, handler: ExceptionHandler, context: ExceptionContext
+    ) -> None:
         """Call the process's own exception handler, in the process's context."""
         before, self.running = self.running, process
         try:
@@ -327,18 +333,18 @@ class SimulatedLoop(Endpoints):
         finally:
             self.running = before
 
-    def set_exception_handler(self, handler: Handler | None) -> None:
+    def set_exception_handler(self, handler: ExceptionHandler | None) -> None:
         process = current_process()
         if process is None:
             super().set_exception_handler(handler)
         else:
             process.exception_handler = handler
 
-    def get_exception_handler(self) -> Handler | None:
+    def get_exception_handler(self) -> ExceptionHandler | None:
         process = current_process()
         return super().get_exception_handler() if process is None else process.exception_handler
 
-    def default_exception_handler(self, context: Details) -> None:
+    def default_exception_handler(self, context: ExceptionContext) -> None:
         """Report an unhandled exception, including one that a process's own handler delegates."""
         if self.running is not None and self.on_error is not None:
             self.on_error(self.running, context)
@@ -403,24 +409,24 @@ class SimulatedLoop(Endpoints):
         if when_ns < self.now_ns:
             when_ns = self.now_ns
         made = Callback(when_ns, callback, args, context, context.get(CURRENT))
-        self.set(made)
+        self.schedule(made)
         return made
 
-    def set(self, callback: Callback) -> None:
+    def schedule(self, callback: Callback) -> None:
         """Add a callback to the timer heap. Its due time must not be in the past."""
         self._numbers += 1
         heapq.heappush(self._queue, (callback.when_ns, self._numbers, callback))
         if len(self._queue) > self._compact_at:
             self._compact()
 
-    def set_anew(self, callbacks: Iterable[Callback]) -> None:
+    def reschedule(self, callbacks: Iterable[Callback]) -> None:
         """Requeue callbacks whose due times have changed. They count as newly scheduled, in the given
         order."""
         anew = {id(callback): callback for callback in callbacks}
         self._queue = [entry for entry in self._queue if id(entry[2]) not in anew]
         heapq.heapify(self._queue)
         for callback in anew.values():
-            self.set(callback)
+            self.schedule(callback)
 
     def timers(self) -> list[Callback]:
         """Return the pending timers, in the order in which they will fire."""
@@ -446,7 +452,7 @@ class SimulatedLoop(Endpoints):
         process.observer = None
         # Keep its tasks alive, because collecting them would run their `finally` clauses. The backlog may
         # hold the last references.
-        self._dead += [task for task in self._tasks() if task.process is process]
+        self._dead += [task for task in self._list_tasks() if task.process is process]
         process.backlog.clear()
 
     def pause(self, process: Process) -> None:
@@ -481,19 +487,19 @@ class SimulatedLoop(Endpoints):
         self._numbers += 1
         return self._numbers
 
-    def _tasks(self) -> list[Task[Any]]:
+    def _list_tasks(self) -> list[Task[Any]]:
         """Return the unfinished tasks of all processes and the harness, in order of creation."""
         tasks = [task for task in _all_tasks(self) if isinstance(task, Task)]
         return sorted(tasks, key=lambda task: task.number)
 
-    def _waiting(self) -> str:
+    def _describe_waiting_tasks(self) -> str:
         """Describe where each task is waiting, for an error message."""
         lines = []
-        for task in self._tasks():
+        for task in self._list_tasks():
             owner = "harness" if task.process is None else task.process.name
             if task.process is not None and task.process.paused:
                 owner += " (paused)"
-            lines.append(f"  {owner}, {task.get_name()}: waits in {_where(task)}")
+            lines.append(f"  {owner}, {task.get_name()}: waits in {_describe_stack(task)}")
         return "\n".join(lines) or "  no task is left"
 
     def _asyncgen_firstiter_hook(self, generator: AsyncGenerator[Any, Any]) -> None:
@@ -513,9 +519,9 @@ class SimulatedLoop(Endpoints):
 
     def _end_tasks(self) -> None:
         """Cancel the harness's tasks, and discard the processes' tasks without running any of their code."""
-        for process in {task.process: None for task in self._tasks() if task.process is not None}:
+        for process in {task.process: None for task in self._list_tasks() if task.process is not None}:
             self.kill(process)
-        left = [task for task in self._tasks() if task.process is None]
+        left = [task for task in self._list_tasks() if task.process is None]
         for task in left:
             task.cancel()
         if left:
@@ -542,10 +548,10 @@ class SimulatedLoop(Endpoints):
             process.signals[sig] = partial(self.call_soon, callback, *args, context=context)
             return
 
-        def received(number: int, frame: Any) -> None:
+        def handle_signal(number: int, frame: Any) -> None:
             self.call_soon(callback, *args, context=harness_context())
 
-        self._harness_signals[sig] = signal.signal(sig, received)
+        self._harness_signals[sig] = signal.signal(sig, handle_signal)
 
     def remove_signal_handler(self, sig: int) -> bool:
         process = current_process()
@@ -565,7 +571,7 @@ class SimulatedLoop(Endpoints):
         """Do nothing: the loop never blocks, so it needs no wake-up."""
 
 
-def caller(frame: FrameType | None) -> str:
+def find_caller(frame: FrameType | None) -> str:
     """Return "file:line" of the nearest caller outside this package, skipping the standard library if
     possible."""
     found = None
@@ -580,7 +586,7 @@ def caller(frame: FrameType | None) -> str:
     return f"{found.f_code.co_filename}:{found.f_lineno}" if found is not None else "nowhere"
 
 
-def _where(task: Task[Any]) -> str:
+def _describe_stack(task: Task[Any]) -> str:
     """Describe the task's chain of coroutines, from the outermost to the one that is waiting."""
     steps = []
     awaited: Any = task.get_coro()

@@ -24,12 +24,12 @@ from typing import Any
 
 from splitbrain.harness.worlds import ORDINARY, Link, Shape
 from splitbrain.harness.worlds.sim.departures import Departures
-from splitbrain.harness.worlds.sim.endpoints import no_route, no_such_host
+from splitbrain.harness.worlds.sim.endpoints import no_route_error, unknown_host_error
 from splitbrain.harness.worlds.sim.hosts import ANY_ADDRESS, LOCAL_ADDRESS, Host, Wire
 from splitbrain.harness.worlds.sim.loop import Callback, SimulatedLoop
 from splitbrain.harness.worlds.sim.process import Process, current_process, harness_context
-from splitbrain.harness.worlds.sim.randomness import Stream
-from splitbrain.harness.worlds.sim.streams import End
+from splitbrain.harness.worlds.sim.randomness import RandomStream
+from splitbrain.harness.worlds.sim.streams import ConnectionEnd
 
 Address = tuple[str, int]
 
@@ -65,7 +65,7 @@ class Network:
         self.outside = Host("harness", "10.0.255.254", 0)
         """The host of the harness's clients."""
         self._by_address: dict[str, Host] = {self.outside.address: self.outside}
-        self._latencies = Stream(seed, "latency")
+        self._latencies = RandomStream(seed, "latency")
         self._cut: frozenset[Link] = frozenset()
         self._shapes: Mapping[Link, Shape] = {}
 
@@ -91,7 +91,7 @@ class Network:
         wire = source.wires[target] = Wire(source, target, self._latency_ns(source, target))
         link = (source.name, target.name)
         wire.cut, wire.cut_since_ns = link in self._cut, self.loop.now_ns
-        wire.take_shape(self._shapes.get(link, ORDINARY))
+        wire.set_shape(self._shapes.get(link, ORDINARY))
         return wire
 
     def _latency_ns(self, source: Host, target: Host) -> int:
@@ -114,15 +114,15 @@ class Network:
                     wire.cut_since_ns = self.loop.now_ns
                     for end in source.ends:
                         if end.peer.host is target:
-                            end.ask()
-                            end.peer.ask()
+                            end.start_keep_alive()
+                            end.peer.start_keep_alive()
 
     def shape(self, shapes: Mapping[Link, Shape]) -> None:
         """Apply the given shapes, and unshape all other links."""
         self._shapes = dict(shapes)
         for source in self.hosts.values():
             for target, wire in source.wires.items():
-                wire.take_shape(self._shapes.get((source.name, target.name), ORDINARY))
+                wire.set_shape(self._shapes.get((source.name, target.name), ORDINARY))
 
     def probe(self, link: Link, count: int) -> int:
         """Return how many of `count` datagrams would cross the link, on average.
@@ -130,7 +130,7 @@ class Network:
         Nothing is sent: that would renumber the link's datagrams, and with them a scenario's departures.
         """
         wire = self.hosts[link[0]].wires.get(self.hosts[link[1]])
-        passes = link not in self._cut if wire is None else wire.passes()
+        passes = link not in self._cut if wire is None else wire.is_open()
         shape = self._shapes.get(link, ORDINARY) if wire is None else wire.shape
         return int(count * (1 - shape.lost)) if passes else 0
 
@@ -153,9 +153,9 @@ class Network:
         host.listeners.clear()
         host.sockets.clear()
         for end in list(host.ends):
-            end.vanish()
+            end.lose_power()
 
-    def process_ended(self, host: Host, process: Process) -> None:
+    def close_sockets_of(self, host: Host, process: Process) -> None:
         """Close the sockets of a process that has exited, as its kernel would."""
         for port, listener in list(host.listeners.items()):
             if listener.process is process:
@@ -165,7 +165,7 @@ class Network:
                 del host.sockets[port]
         for end in list(host.ends):
             if end.process is process:
-                end.orphan()
+                end.close_orphaned()
 
     # --- Connecting
 
@@ -175,52 +175,54 @@ class Network:
         if host is None:
             if address in (LOCAL_ADDRESS, ANY_ADDRESS):
                 return local
-            raise no_route(address)
+            raise no_route_error(address)
         return host
 
     async def connect(
         self, source: Host, factory: Callable[[], asyncio.BaseProtocol], address: Address
-    ) -> tuple[End, asyncio.BaseProtocol]:
+    ) -> tuple[ConnectionEnd, asyncio.BaseProtocol]:
         """Open a connection from `source`, owned by the calling process or the harness."""
         wire = self.wire(source, self.host_at(address[0], source))
         began_ns = self.loop.now_ns
         for try_ns in CONNECT_TRIES_NS:
-            await self._until(began_ns + try_ns)
-            if wire.passes_both_ways():
-                await self._until(self.loop.now_ns + wire.latency_ns)
-                if wire.passes_both_ways():
-                    return await self._connected(wire, factory, address)
-        await self._until(began_ns + CONNECT_NS_MAX)
-        raise TimeoutError(errno.ETIMEDOUT, _about("connect to", address, errno.ETIMEDOUT))
+            await self._sleep_until(began_ns + try_ns)
+            if wire.is_open_both_ways():
+                await self._sleep_until(self.loop.now_ns + wire.latency_ns)
+                if wire.is_open_both_ways():
+                    return await self._finish_handshake(wire, factory, address)
+        await self._sleep_until(began_ns + CONNECT_NS_MAX)
+        raise TimeoutError(errno.ETIMEDOUT, _format_error("connect to", address, errno.ETIMEDOUT))
 
-    async def _connected(
+    async def _finish_handshake(
         self, wire: Wire, factory: Callable[[], asyncio.BaseProtocol], address: Address
-    ) -> tuple[End, asyncio.BaseProtocol]:
+    ) -> tuple[ConnectionEnd, asyncio.BaseProtocol]:
         """Finish the handshake after the SYN has reached the target, or raise ConnectionRefusedError."""
         source, target = wire.source, wire.target
-        listener = target.listener(*address)
+        listener = target.find_listener(*address)
         if listener is None:
-            await self._until(self.loop.now_ns + wire.back.latency_ns)
+            await self._sleep_until(self.loop.now_ns + wire.back.latency_ns)
             raise ConnectionRefusedError(
-                errno.ECONNREFUSED, _about("connect to", address, errno.ECONNREFUSED)
+                errno.ECONNREFUSED, _format_error("connect to", address, errno.ECONNREFUSED)
             )
         local = LOCAL_ADDRESS if address[0] == LOCAL_ADDRESS else source.address
-        ours = End(self, wire, (local, source.ephemeral_port()), current_process())
-        theirs = End(self, wire.back, address, listener.process)
+        ours = ConnectionEnd(self, wire, (local, source.allocate_port()), current_process())
+        theirs = ConnectionEnd(self, wire.back, address, listener.process)
         ours.peer, theirs.peer = theirs, ours
         listener.accept(theirs)
         try:
-            await self._until(self.loop.now_ns + wire.back.latency_ns)
+            await self._sleep_until(self.loop.now_ns + wire.back.latency_ns)
             if ours.is_lost():  # reset during the handshake
-                raise ConnectionResetError(errno.ECONNRESET, _about("connect to", address, errno.ECONNRESET))
+                raise ConnectionResetError(
+                    errno.ECONNRESET, _format_error("connect to", address, errno.ECONNRESET)
+                )
             protocol = factory()
-            ours.begin(protocol)
+            ours.attach_protocol(protocol)
         except BaseException:  # cancelled or failed after the peer had accepted
-            ours.orphan()
+            ours.close_orphaned()
             raise
         return ours, protocol
 
-    async def _until(self, when_ns: int) -> None:
+    async def _sleep_until(self, when_ns: int) -> None:
         if when_ns > self.loop.now_ns:
             await asyncio.sleep((when_ns - self.loop.now_ns) / 1e9)
 
@@ -243,7 +245,7 @@ class ProcessNetwork:
             return host.address
         if all(part.isdigit() for part in name.split(".")):
             return name
-        raise no_such_host(name)
+        raise unknown_host_error(name)
 
     async def listen(self, factory: Callable[[], asyncio.Protocol], address: Address) -> Listener:
         """Listen for connections. Port 0 picks a free port. Raises OSError if the address is in use or not
@@ -279,10 +281,12 @@ class ProcessNetwork:
     def _bind(self, address: Address, taken: Mapping[int, Any]) -> Address:
         host, port = address
         if host not in (ANY_ADDRESS, LOCAL_ADDRESS, self._host.address):
-            raise OSError(errno.EADDRNOTAVAIL, _about("cannot listen on", address, errno.EADDRNOTAVAIL))
+            raise OSError(
+                errno.EADDRNOTAVAIL, _format_error("cannot listen on", address, errno.EADDRNOTAVAIL)
+            )
         if port in taken:
-            raise OSError(errno.EADDRINUSE, _about("cannot listen on", address, errno.EADDRINUSE))
-        return host, port or self._host.ephemeral_port()
+            raise OSError(errno.EADDRINUSE, _format_error("cannot listen on", address, errno.EADDRINUSE))
+        return host, port or self._host.allocate_port()
 
 
 class Listener:
@@ -306,13 +310,13 @@ class Listener:
         if self._host.listeners.get(self.address[1]) is self:
             del self._host.listeners[self.address[1]]
 
-    def accept(self, end: End) -> None:
+    def accept(self, end: ConnectionEnd) -> None:
         """Queue a new connection, which the process accepts as soon as it runs."""
-        self._network.loop.call_soon(self._accepted, end, context=end.context)
+        self._network.loop.call_soon(self._start_protocol, end, context=end.context)
 
-    def _accepted(self, end: End) -> None:
+    def _start_protocol(self, end: ConnectionEnd) -> None:
         if not end.is_lost():
-            end.begin(self._factory())
+            end.attach_protocol(self._factory())
 
 
 class DatagramSocket(asyncio.DatagramTransport):
@@ -363,15 +367,15 @@ class DatagramSocket(asyncio.DatagramTransport):
                 loop.at(later_ns, self._arrive, wire, (host, port), data, context=_KERNEL)
             else:
                 arrival_ns = later_ns
-        loop.set(Callback(arrival_ns, self._arrive, (wire, (host, port), data), _KERNEL, None))
+        loop.schedule(Callback(arrival_ns, self._arrive, (wire, (host, port), data), _KERNEL, None))
 
     def _arrive(self, wire: Wire, address: Address, data: bytes) -> None:
-        socket = wire.target.socket(*address)
-        if socket is not None and wire.passes():
+        socket = wire.target.find_socket(*address)
+        if socket is not None and wire.is_open():
             local = address[0] if wire.source is wire.target else wire.source.address
-            socket.take(data, (local, self.address[1]))
+            socket.enqueue(data, (local, self.address[1]))
 
-    def take(self, data: bytes, source: Address) -> None:
+    def enqueue(self, data: bytes, source: Address) -> None:
         """Queue an incoming datagram for the process, unless it is from the wrong peer or the buffer is
         full."""
         if self._remote not in (None, source) or self._waiting_bytes + len(data) > RECEIVE_BUFFER_BYTES:
@@ -397,7 +401,7 @@ class DatagramSocket(asyncio.DatagramTransport):
     abort = close
 
 
-def _about(what: str, address: Address, number: int) -> str:
+def _format_error(what: str, address: Address, number: int) -> str:
     return f"{what} {address[0]}:{address[1]}: {os.strerror(number)}"
 
 

@@ -18,14 +18,14 @@ from splitbrain.harness.worlds.sim.process import Process, harness_context
 
 
 @contextmanager
-def output(loop: SimulatedLoop) -> Iterator[None]:
+def route_output(loop: SimulatedLoop) -> Iterator[None]:
     """Redirect the processes' stdout, stderr and logging during the block. The harness's output is
     unaffected."""
     stdout, stderr = sys.stdout, sys.stderr
-    sys.stdout, sys.stderr = _Printed(loop, stdout), _Printed(loop, stderr)
+    sys.stdout, sys.stderr = _RoutedStream(loop, stdout), _RoutedStream(loop, stderr)
     root = logging.getLogger()
     handlers, level = root.handlers[:], root.level
-    router, outside = _Router(loop), _Outside(loop)
+    router, outside = _NodeLogHandler(loop), _HarnessFilter(loop)
     for handler in handlers:
         handler.addFilter(outside)
     root.addHandler(router)
@@ -66,11 +66,11 @@ class LogFile:
 
     def _cut(self) -> None:
         self._unchecked = 0
-        with self._loop.outside():  # the sandbox would refuse these files to the writing process
+        with self._loop.as_harness():  # the sandbox would refuse these files to the writing process
             harness_context().run(node_logs.cut, self._path)
 
 
-class Log(io.TextIOBase):
+class LogWriter(io.TextIOBase):
     """A text file object that writes to a process's log."""
 
     def __init__(self, process: Process) -> None:
@@ -81,7 +81,7 @@ class Log(io.TextIOBase):
         return len(text)
 
 
-class _Printed:
+class _RoutedStream:
     """A replacement for stdout or stderr that diverts the output of a running process to its log."""
 
     def __init__(self, loop: SimulatedLoop, real: TextIO) -> None:
@@ -89,7 +89,7 @@ class _Printed:
         self._real = real
 
     def write(self, text: str) -> int:
-        process = self._loop.asking()
+        process = self._loop.calling_process()
         if process is None:
             return self._real.write(text)
         process.log(text)
@@ -103,7 +103,7 @@ class _Printed:
         return getattr(self._real, name)
 
 
-class _Router(logging.Handler):
+class _NodeLogHandler(logging.Handler):
     """A logging handler that writes a process's records to its node's log."""
 
     def __init__(self, loop: SimulatedLoop) -> None:
@@ -112,11 +112,11 @@ class _Router(logging.Handler):
         self.setFormatter(logging.Formatter("%(asctime)s [%(levelname)s] %(name)s: %(message)s"))
 
     def emit(self, record: logging.LogRecord) -> None:
-        process = self._loop.asking()
+        process = self._loop.calling_process()
         if process is not None and process.alive:
-            process.log(self._line(process, record))
+            process.log(self._format_line(process, record))
 
-    def _line(self, process: Process, record: logging.LogRecord) -> str:
+    def _format_line(self, process: Process, record: logging.LogRecord) -> str:
         seconds, nanoseconds = divmod(process.wall_ns(), 1_000_000_000)
         stamp = f"{time.strftime('%Y-%m-%dT%H:%M:%S', time.gmtime(seconds))}.{nanoseconds // 1_000_000:03}Z"
         text = f"{stamp} [{record.levelname}] {record.name}: {record.getMessage()}\n"
@@ -125,7 +125,7 @@ class _Router(logging.Handler):
         return text
 
 
-class _Outside(logging.Filter):
+class _HarnessFilter(logging.Filter):
     """A logging filter that passes only the harness's records."""
 
     def __init__(self, loop: SimulatedLoop) -> None:
@@ -133,4 +133,4 @@ class _Outside(logging.Filter):
         self._loop = loop
 
     def filter(self, record: logging.LogRecord) -> bool:
-        return self._loop.asking() is None
+        return self._loop.calling_process() is None

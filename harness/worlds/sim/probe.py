@@ -64,7 +64,7 @@ class Probe(asyncio.DatagramProtocol):
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asked.set)
         await ports.network.datagrams(lambda: self, ("0.0.0.0", DATAGRAMS))
         await asyncio.start_server(self._echo, "", STREAMS)
-        await asyncio.start_server(self._answer, "", CLIENTS)
+        await asyncio.start_server(self._serve_client, "", CLIENTS)
         print("probe serves", flush=True)  # noqa: T201
         await asked.wait()
         print("asked to stop", flush=True)  # noqa: T201
@@ -74,7 +74,7 @@ class Probe(asyncio.DatagramProtocol):
 
     # --- Requests from the harness
 
-    async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve_client(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while line := await reader.readline():
             operation, *arguments = json.loads(line)
             answer = self._operations[operation](*arguments)

@@ -44,7 +44,7 @@ class Process:
         self.observer: Callable[[], None] | None = None
         """A function that is called after each of the process's callbacks."""
         self.signals: dict[int, Callable[[], object]] = {}
-        self.exception_handler: Handler | None = None
+        self.exception_handler: ExceptionHandler | None = None
         """The handler that the process has set with `loop.set_exception_handler`."""
         self.stopping = False
         """Whether the harness has asked the process to stop."""
@@ -103,8 +103,8 @@ def harness_context() -> contextvars.Context:
     return contextvars.Context()
 
 
-Details = dict[str, Any]
+ExceptionContext = dict[str, Any]
 """The context dictionary that asyncio passes to an exception handler."""
 
-Handler = Callable[[asyncio.AbstractEventLoop, Details], object]
+ExceptionHandler = Callable[[asyncio.AbstractEventLoop, ExceptionContext], object]
 """An asyncio exception handler."""

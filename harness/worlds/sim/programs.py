@@ -55,7 +55,7 @@ from splitbrain.harness.worlds.sim.clock import Clock
 from splitbrain.harness.worlds.sim.disk import ProcessDisk
 from splitbrain.harness.worlds.sim.network import ProcessNetwork
 from splitbrain.harness.worlds.sim.process import Process, current_process
-from splitbrain.harness.worlds.sim.sandbox import Started
+from splitbrain.harness.worlds.sim.sandbox import RunCalled
 
 NOTHING_RUN_EXIT_CODE = 64
 """The exit code of a script that never calls `asyncio.run` (sysexits.h: EX_USAGE)."""
@@ -107,7 +107,7 @@ class Watch(Protocol):
 
 
 @runtime_checkable
-class Telling(Protocol):
+class StepRecorder(Protocol):
     """A `Watch` that can also record the protocol steps of the processes."""
 
     def tell(self, now: Callable[[], float]) -> None:
@@ -140,7 +140,7 @@ class Script:
             code = await main
         finally:
             if process.alive:
-                await _end_other_tasks()
+                await _cancel_other_tasks()
         return code if isinstance(code, int) else 0
 
     def _execute(self, process: Process) -> Coroutine[Any, Any, object] | None:
@@ -152,9 +152,13 @@ class Script:
         process.starting = True
         try:
             # `python -m` does not add the module's directory, whose files could shadow the standard library.
-            with _beside(Path(self._code.co_filename)) if self._package is None else nullcontext():
+            with (
+                _script_directory_on_path(Path(self._code.co_filename))
+                if self._package is None
+                else nullcontext()
+            ):
                 exec(self._code, module.__dict__)
-        except Started as started:
+        except RunCalled as started:
             return started.main
         finally:
             process.starting = False
@@ -162,7 +166,7 @@ class Script:
         return None
 
 
-async def _end_other_tasks() -> None:
+async def _cancel_other_tasks() -> None:
     """Cancel the process's remaining tasks and wait for them, as `asyncio.run` does after `main`."""
     loop, others = asyncio.get_running_loop(), asyncio.all_tasks() - {asyncio.current_task()}
     for task in others:
@@ -174,20 +178,20 @@ async def _end_other_tasks() -> None:
             loop.call_exception_handler({"message": message, "exception": error, "task": task})
 
 
-def started_by(argv: Sequence[str]) -> Callable[[], Program]:
+def load_program(argv: Sequence[str]) -> Callable[[], Program]:
     """Return a factory for the program that the command line `argv` would run. Raises SetupError."""
     if len(argv) >= 3 and argv[1] == "-m":
-        name, path = _found(argv[2])
+        name, path = _find_module(argv[2])
         package, arguments, module = name.rpartition(".")[0], argv[3:], partial(importlib.import_module, name)
     elif len(argv) >= 2 and argv[1].endswith(".py"):
         path = Path(argv[1]).absolute()
-        package, arguments, module = None, argv[2:], partial(_by_path, path)
+        package, arguments, module = None, argv[2:], partial(_import_file, path)
     else:
         raise SetupError(
             "the sim world starts `python -m MODULE` and `python FILE.py`, and nothing else. "
             f"This command needs --world=netns: {shlex.join(argv)}"
         )
-    code = _compiled(path)
+    code = _compile_file(path)
     if "program" in code.co_names:  # the module defines or mentions that name
         try:
             make = getattr(module(), "program", None)
@@ -198,7 +202,7 @@ def started_by(argv: Sequence[str]) -> Callable[[], Program]:
     return partial(Script, code, package)
 
 
-def _found(name: str) -> tuple[str, Path]:
+def _find_module(name: str) -> tuple[str, Path]:
     """Return the name and file of the module that `python -m name` runs. Imports only its parent packages."""
     try:
         spec = importlib.util.find_spec(name)
@@ -214,7 +218,7 @@ def _found(name: str) -> tuple[str, Path]:
     return spec.name, Path(spec.origin)
 
 
-def _compiled(path: Path) -> CodeType:
+def _compile_file(path: Path) -> CodeType:
     try:
         return _compile(path, path.stat().st_mtime_ns)
     except OSError as error:
@@ -228,7 +232,7 @@ def _compile(path: Path, mtime_ns: int) -> CodeType:
     return compile(path.read_bytes(), path, "exec", dont_inherit=True)
 
 
-def _by_path(path: Path) -> ModuleType:
+def _import_file(path: Path) -> ModuleType:
     name = f"simulated:{path.resolve()}:{path.stat().st_mtime_ns}"
     if name in sys.modules:
         return sys.modules[name]
@@ -237,7 +241,7 @@ def _by_path(path: Path) -> ModuleType:
     assert spec.loader is not None
     module = sys.modules[name] = importlib.util.module_from_spec(spec)
     try:
-        with _beside(path):
+        with _script_directory_on_path(path):
             spec.loader.exec_module(module)
     except Exception:
         del sys.modules[name]
@@ -246,11 +250,11 @@ def _by_path(path: Path) -> ModuleType:
 
 
 @contextmanager
-def _beside(path: Path) -> Iterator[None]:
+def _script_directory_on_path(path: Path) -> Iterator[None]:
     """Put the file's directory on `sys.path` during the block, as Python does for a script."""
-    folder = str(path.parent)
-    sys.path.insert(0, folder)
+    directory = str(path.parent)
+    sys.path.insert(0, directory)
     try:
         yield
     finally:
-        sys.path.remove(folder)
+        sys.path.remove(directory)

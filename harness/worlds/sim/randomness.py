@@ -11,7 +11,7 @@ from hashlib import blake2b
 _MASK = (1 << 64) - 1
 
 
-class Stream:
+class RandomStream:
     """A random-access sequence of random numbers for one seed and purpose."""
 
     __slots__ = ("_key",)

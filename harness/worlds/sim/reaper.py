@@ -28,17 +28,17 @@ def drop(coroutines: Iterable[Any]) -> None:
             coroutine.close()  # it never started, so no code runs
         else:
             suspended.append(coroutine)
-    with _silence(), _little_room():
+    with _ignore_unraisable(), _lower_recursion_limit():
         for coroutine in suspended:
             try:
-                _drop(coroutine)
+                _close_at_recursion_limit(coroutine)
             except RecursionError:  # raised by the outermost close, which has discarded it
                 pass
 
 
-def _drop(coroutine: Any) -> None:
+def _close_at_recursion_limit(coroutine: Any) -> None:
     try:
-        _drop(coroutine)
+        _close_at_recursion_limit(coroutine)
     except RecursionError:
         # The limit is reached. If even this call does not fit, the frame above retries; closing twice is
         # harmless. (Checking first would need a frame too, because `cr_frame` is audited.)
@@ -46,7 +46,7 @@ def _drop(coroutine: Any) -> None:
 
 
 @contextmanager
-def _little_room() -> Iterator[None]:
+def _lower_recursion_limit() -> Iterator[None]:
     """Lower the recursion limit to little more than the present depth."""
     limit = sys.getrecursionlimit()
     depth = 0
@@ -66,16 +66,16 @@ def _little_room() -> Iterator[None]:
 
 
 @contextmanager
-def _silence() -> Iterator[None]:
+def _ignore_unraisable() -> Iterator[None]:
     """Suppress reports of unraisable exceptions. stderr is unset too, since the hook cannot run at the
     limit."""
     hook, stderr = sys.unraisablehook, sys.stderr
-    sys.unraisablehook, sys.stderr = _nothing, None
+    sys.unraisablehook, sys.stderr = _ignore, None
     try:
         yield
     finally:
         sys.unraisablehook, sys.stderr = hook, stderr
 
 
-def _nothing(unraisable: object) -> None:
+def _ignore(unraisable: object) -> None:
     """Ignore an unraisable exception."""

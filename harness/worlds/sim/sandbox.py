@@ -52,7 +52,7 @@ _CHILDREN = "nothing: it has no children"
 _SIGNALS = "loop.add_signal_handler, which SIGTERM from the harness calls"
 _LOOP = "asyncio.run(main()), once"
 
-FENCED: Mapping[str, tuple[Any, tuple[str, ...]]] = {
+REFUSED: Mapping[str, tuple[Any, tuple[str, ...]]] = {
     _WAITING: (time, ("sleep",)),
     "time.monotonic": (
         time,
@@ -74,10 +74,10 @@ FENCED: Mapping[str, tuple[Any, tuple[str, ...]]] = {
 CLOCKS = ("time", "monotonic", "perf_counter")
 """The clock functions of `time` that are simulated, together with their `_ns` variants."""
 
-OF_NOW: Mapping[str, int] = {"localtime": 0, "gmtime": 0, "ctime": 0, "asctime": 0, "strftime": 1}
+DEFAULT_TO_NOW: Mapping[str, int] = {"localtime": 0, "gmtime": 0, "ctime": 0, "asctime": 0, "strftime": 1}
 """The functions of `time` that default to the current time, with the index of their time argument."""
 
-CHANCE = (
+RANDOM_FUNCTIONS = (
     "random", "uniform", "triangular", "randint", "choice", "randrange", "sample", "shuffle", "choices",
     "normalvariate", "lognormvariate", "expovariate", "vonmisesvariate", "gammavariate", "gauss",
     "betavariate", "binomialvariate", "paretovariate", "weibullvariate", "getrandbits", "randbytes",
@@ -116,16 +116,16 @@ _WRITING = os.O_WRONLY | os.O_RDWR | os.O_CREAT
 _READING = frozenset({"os.listdir", "os.scandir"})
 """The audit events of read-only calls. `open` is read-only too, depending on its flags."""
 
-_INNOCENT = tuple(module.__file__ for module in (linecache, traceback, gettext))
+_INTERNAL_READERS = tuple(module.__file__ for module in (linecache, traceback, gettext))
 """The source files of the modules that read files on Python's own behalf. (argparse uses gettext.)"""
 
-_fenced: SimulatedLoop | None = None
+_sandboxed_loop: SimulatedLoop | None = None
 _hooked = False
 _imported: dict[str, random.Random] = {}
 """The random generator of each module that was imported during this simulation."""
 
 
-class Started(BaseException):
+class RunCalled(BaseException):
     """An exception that unwinds a starting script's stack when it reaches `asyncio.run(main)`."""
 
     def __init__(self, main: Coroutine[Any, Any, Any]) -> None:
@@ -134,30 +134,32 @@ class Started(BaseException):
 
 
 @contextmanager
-def fences(loop: SimulatedLoop) -> Iterator[None]:
+def isolate(loop: SimulatedLoop) -> Iterator[None]:
     """Sandbox the processes of `loop` for the duration of the block."""
-    global _fenced, _hooked
-    if _fenced is not None:
+    global _sandboxed_loop, _hooked
+    if _sandboxed_loop is not None:
         raise RuntimeError("one simulation at a time")
     if not _hooked:
         sys.addaudithook(_audit)
         _hooked = True
-    zone = _to_zone("UTC")
-    replaced = [(holder, name, getattr(holder, name), fence) for holder, name, fence in _replacements()]
-    for holder, name, _, fence in replaced:
-        setattr(holder, name, fence)
-    _fenced = loop
+    zone = _set_time_zone("UTC")
+    replaced = [
+        (holder, name, getattr(holder, name), replacement) for holder, name, replacement in _replacements()
+    ]
+    for holder, name, _, replacement in replaced:
+        setattr(holder, name, replacement)
+    _sandboxed_loop = loop
     _imported.clear()
     try:
         yield
     finally:
-        _fenced = None
+        _sandboxed_loop = None
         for holder, name, real, _ in replaced:
             setattr(holder, name, real)
-        _to_zone(zone)
+        _set_time_zone(zone)
 
 
-def _to_zone(zone: str | None) -> str | None:
+def _set_time_zone(zone: str | None) -> str | None:
     """Set the time zone, which is global to the real process, and return the previous one."""
     before = os.environ.pop("TZ", None)
     if zone is not None:
@@ -167,24 +169,24 @@ def _to_zone(zone: str | None) -> str | None:
     return before
 
 
-def _running() -> Process | None:
+def _running_process() -> Process | None:
     """Return the calling process, or None. A module may keep a replaced function beyond the simulation."""
-    return None if _fenced is None else _fenced.asking()
+    return None if _sandboxed_loop is None else _sandboxed_loop.calling_process()
 
 
-def _asking() -> Process | None:
+def _calling_process() -> Process | None:
     """Return the calling process, or None if the harness calls, or Python itself, as during an import."""
-    process = _running()
-    return None if process is None or _innocent() else process
+    process = _running_process()
+    return None if process is None or _is_internal_call() else process
 
 
-def _stream() -> random.Random | None:
+def _find_generator() -> random.Random | None:
     """Return the generator of the calling process or of the module being imported, or None for real
     randomness."""
-    process = _running()
+    process = _running_process()
     if process is None:
         return None
-    module = _importing()
+    module = _importing_module()
     if module is None:
         return process.random
     if module.partition(".")[0] in sys.stdlib_module_names:
@@ -195,79 +197,79 @@ def _stream() -> random.Random | None:
 
 
 def _refuse(call: str, use: str) -> BaseException:
-    assert _fenced is not None
-    return _fenced.refuse(call, use)
+    assert _sandboxed_loop is not None
+    return _sandboxed_loop.refuse(call, use)
 
 
 def _replacements() -> Iterator[tuple[Any, str, Any]]:
     """Yield (module or class, name, replacement) for everything that the sandbox replaces."""
-    for use, (holder, names) in FENCED.items():
+    for use, (holder, names) in REFUSED.items():
         for name in names:
             if hasattr(holder, name):
-                yield holder, name, _fence(holder, name, use)
+                yield holder, name, _make_refusing(holder, name, use)
     for name in CLOCKS:
-        yield time, name, _clock(name, 1e9)
-        yield time, f"{name}_ns", _clock(f"{name}_ns", 1)
-    for name, arguments_max in OF_NOW.items():
-        yield time, name, _of_now(name, arguments_max)
-    for name in CHANCE:
+        yield time, name, _make_clock(name, 1e9)
+        yield time, f"{name}_ns", _make_clock(f"{name}_ns", 1)
+    for name, arguments_max in DEFAULT_TO_NOW.items():
+        yield time, name, _make_default_to_now(name, arguments_max)
+    for name in RANDOM_FUNCTIONS:
         if hasattr(random, name):
-            yield random, name, _drawn(random, name, partial(_chance, name))
-    yield random.Random, "seed", _seeding(random.Random.seed)
+            yield random, name, _make_seeded(random, name, partial(_call_generator, name))
+    yield random.Random, "seed", _make_seed_method(random.Random.seed)
     for holder, name in ((os, "urandom"), (os, "getrandom"), (random, "_urandom")):
         if hasattr(holder, name):
-            yield holder, name, _drawn(holder, name, _bytes)
-    yield os, "getpid", _answering(os, "getpid", lambda process: process.number)
-    yield os, "getppid", _answering(os, "getppid", lambda process: 1)
-    yield socket, "gethostname", _answering(socket, "gethostname", lambda process: process.name)
-    yield asyncio, "all_tasks", _answering(asyncio, "all_tasks", partial(_tasks, asyncio.all_tasks))
-    yield os, "_exit", _answering(os, "_exit", _exit)
-    yield os, "abort", _answering(os, "abort", _abort)
-    yield asyncio, "run", _answering(asyncio, "run", _run)
+            yield holder, name, _make_seeded(holder, name, _random_bytes)
+    yield os, "getpid", _make_simulated(os, "getpid", lambda process: process.number)
+    yield os, "getppid", _make_simulated(os, "getppid", lambda process: 1)
+    yield socket, "gethostname", _make_simulated(socket, "gethostname", lambda process: process.name)
+    yield asyncio, "all_tasks", _make_simulated(asyncio, "all_tasks", partial(_own_tasks, asyncio.all_tasks))
+    yield os, "_exit", _make_simulated(os, "_exit", _exit)
+    yield os, "abort", _make_simulated(os, "abort", _abort)
+    yield asyncio, "run", _make_simulated(asyncio, "run", _run)
     yield os, "environ", _Environment(os.environ)
     yield sys, "argv", _Arguments(sys.argv)
 
 
-def _fence(holder: Any, name: str, use: str) -> Callable[..., Any]:
+def _make_refusing(holder: Any, name: str, use: str) -> Callable[..., Any]:
     real = getattr(holder, name)
     shown = f"{getattr(holder, '__qualname__', holder.__name__)}.{name}"
 
-    def fenced(*args: Any, **kwargs: Any) -> Any:
-        process = _asking()
+    def refuse_or_call(*args: Any, **kwargs: Any) -> Any:
+        process = _calling_process()
         if process is None or (process.starting and use == _FILES):
             return real(*args, **kwargs)
         raise _refuse(f"{shown}()", use)
 
-    return fenced
+    return refuse_or_call
 
 
-def _answering(holder: Any, name: str, answer: Callable[..., Any]) -> Callable[..., Any]:
+def _make_simulated(holder: Any, name: str, simulate: Callable[..., Any]) -> Callable[..., Any]:
     real = getattr(holder, name)
 
-    def answering(*args: Any, **kwargs: Any) -> Any:
-        process = _asking()
-        return real(*args, **kwargs) if process is None else answer(process, *args, **kwargs)
+    def simulate_or_call(*args: Any, **kwargs: Any) -> Any:
+        process = _calling_process()
+        return real(*args, **kwargs) if process is None else simulate(process, *args, **kwargs)
 
-    return answering
+    return simulate_or_call
 
 
-def _drawn(holder: Any, name: str, draw: Callable[..., Any]) -> Callable[..., Any]:
+def _make_seeded(holder: Any, name: str, draw: Callable[..., Any]) -> Callable[..., Any]:
     real = getattr(holder, name)
 
-    def drawn(*args: Any, **kwargs: Any) -> Any:
-        stream = _stream()
-        return real(*args, **kwargs) if stream is None else draw(stream, *args, **kwargs)
+    def draw_or_call(*args: Any, **kwargs: Any) -> Any:
+        generator = _find_generator()
+        return real(*args, **kwargs) if generator is None else draw(generator, *args, **kwargs)
 
-    return drawn
+    return draw_or_call
 
 
-def _clock(name: str, unit: float) -> Callable[[], float]:
+def _make_clock(name: str, unit: float) -> Callable[[], float]:
     """Return a replacement for the clock function `name`, which divides nanoseconds by `unit`."""
     real: Callable[[], float] = getattr(time, name)
     wall = name.startswith("time")
 
     def now() -> float:
-        process = _asking()
+        process = _calling_process()
         if process is None:
             return real()
         now_ns = process.wall_ns() if wall else process.monotonic_ns()
@@ -276,13 +278,13 @@ def _clock(name: str, unit: float) -> Callable[[], float]:
     return now
 
 
-def _of_now(name: str, arguments_max: int) -> Callable[..., Any]:
+def _make_default_to_now(name: str, arguments_max: int) -> Callable[..., Any]:
     real = getattr(time, name)
 
     of_tuple = name in ("asctime", "strftime")
 
-    def of_now(*args: Any) -> Any:
-        process = _asking()
+    def default_to_now(*args: Any) -> Any:
+        process = _calling_process()
         # Functions that take seconds also treat None as the current time.
         given = len(args) > arguments_max and (of_tuple or args[arguments_max] is not None)
         if process is None or given:
@@ -290,29 +292,29 @@ def _of_now(name: str, arguments_max: int) -> Callable[..., Any]:
         seconds = process.wall_ns() // 1_000_000_000
         return real(*args[:arguments_max], time.localtime(seconds) if of_tuple else seconds)
 
-    return of_now
+    return default_to_now
 
 
-def _chance(name: str, stream: random.Random, *args: Any, **kwargs: Any) -> Any:
-    return getattr(stream, name)(*args, **kwargs)
+def _call_generator(name: str, generator: random.Random, *args: Any, **kwargs: Any) -> Any:
+    return getattr(generator, name)(*args, **kwargs)
 
 
-def _bytes(stream: random.Random, size: int, flags: int = 0) -> bytes:
-    return stream.randbytes(size)
+def _random_bytes(generator: random.Random, size: int, flags: int = 0) -> bytes:
+    return generator.randbytes(size)
 
 
-def _seeding(real: Callable[..., None]) -> Callable[..., None]:
+def _make_seed_method(real: Callable[..., None]) -> Callable[..., None]:
     """Wrap `Random.seed`, so that an unseeded `random.Random()` is seeded from the process's generator."""
 
     def seed(self: random.Random, a: Any = None, version: int = 2) -> None:
-        if a is None and (stream := _stream()) is not None:
-            a = stream.getrandbits(64)
+        if a is None and (generator := _find_generator()) is not None:
+            a = generator.getrandbits(64)
         real(self, a, version)
 
     return seed
 
 
-def _tasks(real: Callable[..., set[Any]], process: Process, loop: Any = None) -> set[Any]:
+def _own_tasks(real: Callable[..., set[Any]], process: Process, loop: Any = None) -> set[Any]:
     """Return only the process's own tasks, so that cancelling all tasks does not affect other nodes."""
     return {task for task in real(loop) if isinstance(task, Task) and task.process is process}
 
@@ -331,7 +333,7 @@ def _run(process: Process, main: Coroutine[Any, Any, Any], **options: Any) -> No
     if not process.starting:
         main.close()
         raise RuntimeError("asyncio.run() cannot be called from a running event loop")
-    raise Started(main)
+    raise RunCalled(main)
 
 
 class _Arguments(Sequence[str]):
@@ -340,18 +342,18 @@ class _Arguments(Sequence[str]):
     def __init__(self, real: list[str]) -> None:
         self._real = real
 
-    def _own(self) -> list[str]:
-        process = _running()
+    def _current(self) -> list[str]:
+        process = _running_process()
         return self._real if process is None else process.argv
 
     def __getitem__(self, at: Any) -> Any:
-        return self._own()[at]
+        return self._current()[at]
 
     def __len__(self) -> int:
-        return len(self._own())
+        return len(self._current())
 
     def __repr__(self) -> str:
-        return repr(self._own())
+        return repr(self._current())
 
 
 class _Environment(MutableMapping[str, str]):
@@ -360,34 +362,34 @@ class _Environment(MutableMapping[str, str]):
     def __init__(self, real: MutableMapping[str, str]) -> None:
         self._real = real
 
-    def _own(self) -> MutableMapping[str, str]:
-        process = _running()
+    def _current(self) -> MutableMapping[str, str]:
+        process = _running_process()
         return self._real if process is None else process.environ
 
     def __getitem__(self, name: str) -> str:
-        return self._own()[name]
+        return self._current()[name]
 
     def __setitem__(self, name: str, value: str) -> None:
-        self._own()[name] = value
+        self._current()[name] = value
 
     def __delitem__(self, name: str) -> None:
-        del self._own()[name]
+        del self._current()[name]
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._own())
+        return iter(self._current())
 
     def __len__(self) -> int:
-        return len(self._own())
+        return len(self._current())
 
     def copy(self) -> dict[str, str]:
-        return dict(self._own())
+        return dict(self._current())
 
     # As with `os.environ`, `|` returns a dict.
     def __or__(self, other: Any) -> Any:
-        return dict(self._own()) | dict(other) if isinstance(other, Mapping) else NotImplemented
+        return dict(self._current()) | dict(other) if isinstance(other, Mapping) else NotImplemented
 
     def __ror__(self, other: Any) -> Any:
-        return dict(other) | dict(self._own()) if isinstance(other, Mapping) else NotImplemented
+        return dict(other) | dict(self._current()) if isinstance(other, Mapping) else NotImplemented
 
     def __ior__(self, other: Any) -> _Environment:
         self.update(other)
@@ -397,7 +399,7 @@ class _Environment(MutableMapping[str, str]):
 def _audit(event: str, args: tuple[Any, ...]) -> None:
     if event not in _AUDITED:
         return
-    process = _asking()
+    process = _calling_process()
     if process is None:
         return
     opens = event == "open" and not args[2] & _WRITING
@@ -407,7 +409,7 @@ def _audit(event: str, args: tuple[Any, ...]) -> None:
         raise _refuse(f"{event}{args[:1]!r}", _AUDITED[event])
 
 
-def _importing() -> str | None:
+def _importing_module() -> str | None:
     """Return the name of the innermost module that is being imported, or None."""
     module: str | None = None
     frame: FrameType | None = sys._getframe(1)
@@ -420,12 +422,12 @@ def _importing() -> str | None:
     return None
 
 
-def _innocent() -> bool:
+def _is_internal_call() -> bool:
     """Return whether the call comes from Python itself: an import, a traceback or a translation."""
     frame: FrameType | None = sys._getframe(1)
     while frame is not None:
         name = frame.f_code.co_filename
-        if name in _INNOCENT or name.startswith("<frozen importlib"):
+        if name in _INTERNAL_READERS or name.startswith("<frozen importlib"):
             return True
         frame = frame.f_back
     return False

@@ -58,15 +58,15 @@ DATA, FIN = range(2)
 """Kinds of segments."""
 
 
-def error(number: int) -> OSError:
+def connection_error(number: int) -> OSError:
     """Return the OSError, of the matching subclass, for an errno that breaks a connection."""
     return OSError(number, os.strerror(number))
 
 
-class End(asyncio.Transport):
+class ConnectionEnd(asyncio.Transport):
     """One end of a simulated TCP connection: an asyncio transport, and the kernel's state for it."""
 
-    peer: End
+    peer: ConnectionEnd
 
     def __init__(
         self, network: Network, wire: Wire, address: tuple[str, int], process: Process | None
@@ -112,7 +112,7 @@ class End(asyncio.Transport):
         self._retransmit_ns = 0
         self._unacknowledged_since_ns: int | None = None
         """The arrival time of the oldest segment whose acknowledgement was blocked, or None."""
-        self._asking = False
+        self._keep_alive_pending = False
         self._writing_paused = False
         self._high, self._low = HIGH_WATER_BYTES, HIGH_WATER_BYTES // 4
         # Receiving
@@ -122,7 +122,7 @@ class End(asyncio.Transport):
 
     # --- What the process sees
 
-    def begin(self, protocol: asyncio.BaseProtocol) -> None:
+    def attach_protocol(self, protocol: asyncio.BaseProtocol) -> None:
         """Attach the protocol, call its `connection_made`, and deliver any data that has already arrived."""
         self._extra = {"sockname": self.address, "peername": self.peer.address, "socket": None}
         self.set_protocol(protocol)
@@ -165,21 +165,21 @@ class End(asyncio.Transport):
     def write_eof(self) -> None:
         """Send a FIN. The peer can still write."""
         if not self._closing and self._is_alive():
-            self._end()
+            self._send_fin()
 
     def close(self) -> None:
         if not self._closing and self._is_alive():
             self._closing = True
-            self._tell_lost(None)
-            self._shut()
+            self._notify_lost(None)
+            self._close_in_kernel()
 
     def abort(self) -> None:
         """Close the connection, discarding the data that the kernel has not yet accepted."""
         if not self._closed and self._is_alive():
             self._closing = True
-            self._tell_lost(None)
+            self._notify_lost(None)
             self._drop_unsent()
-            self._shut()
+            self._close_in_kernel()
 
     def get_write_buffer_size(self) -> int:
         return max(0, self._flight_bytes - SEND_BUFFER_BYTES)
@@ -191,7 +191,7 @@ class End(asyncio.Transport):
         if high is None:
             high = HIGH_WATER_BYTES if low is None else 4 * low
         self._high, self._low = high, high // 4 if low is None else low
-        self._watch_buffer()
+        self._update_flow_control()
 
     def is_reading(self) -> bool:
         return not self._reading_paused and not self._closing
@@ -220,14 +220,14 @@ class End(asyncio.Transport):
             wire.segments += 1
             arrival_ns = loop.now_ns + wire.latency_ns
             if wire.shape is not ORDINARY or self._network.departures.listed is not None:
-                arrival_ns += self._lateness(wire)
+                arrival_ns += self._draw_delay_ns(wire)
             # Segments never overtake each other.
             self._last_arrival_ns = arrival_ns = max(arrival_ns, self._last_arrival_ns)
-            loop.set(Callback(arrival_ns, self._arrive, (number,), _KERNEL, None))
+            loop.schedule(Callback(arrival_ns, self._arrive, (number,), _KERNEL, None))
         if self._flight_bytes > SEND_BUFFER_BYTES:
-            self._watch_buffer()
+            self._update_flow_control()
 
-    def _lateness(self, wire: Wire) -> int:
+    def _draw_delay_ns(self, wire: Wire) -> int:
         departure = self._network.departures.at(wire.segment_place, wire.segments, wire.shape)
         if departure is None or departure.kind == "twice":  # the kernel drops duplicates
             return 0
@@ -241,25 +241,25 @@ class End(asyncio.Transport):
         """Pass the segments up to `number` to the peer's host, or start retransmitting if the wire is
         blocked."""
         while self._arrived < number and self._flight and not self._stuck:
-            if self.wire.passes():
-                self._pass()
+            if self.wire.is_open():
+                self._pass_segment()
             else:
                 self._stuck = True
                 self._stuck_since_ns = self._loop.now_ns
                 self._retransmit_ns = RETRANSMIT_NS_MIN
                 self._loop.at(self._loop.now_ns + RETRANSMIT_NS_MIN, self._retransmit, context=_KERNEL)
 
-    def _pass(self) -> None:
+    def _pass_segment(self) -> None:
         """Hand the first segment in flight to the peer, and process its acknowledgement."""
         kind, data = self._flight.popleft()
         self._flight_bytes -= len(data)
         self._arrived += 1
         if self._writing_paused:
-            self._watch_buffer()
+            self._update_flow_control()
         loop, peer = self._loop, self.peer
         if not self.wire.back.cut:
             if peer._gone:
-                self._break(error(errno.ECONNRESET))
+                self._break(connection_error(errno.ECONNRESET))
                 return
             self._heard_ns = loop.now_ns
         elif self._unacknowledged_since_ns is None:
@@ -279,16 +279,16 @@ class End(asyncio.Transport):
         if not self._stuck or self._gone:
             return
         loop = self._loop
-        if self.wire.passes_both_ways():
+        if self.wire.is_open_both_ways():
             self._stuck = False
             while self._flight:
-                self._pass()
+                self._pass_segment()
         elif loop.now_ns - self._stuck_since_ns >= UNACKNOWLEDGED_NS_MAX:
-            self._break(error(errno.ETIMEDOUT))
+            self._break(connection_error(errno.ETIMEDOUT))
         else:
             # Only the first segment is retransmitted. It may arrive even though its acknowledgement cannot.
-            if self._flight and self._unacknowledged_since_ns is None and self.wire.passes():
-                self._pass()
+            if self._flight and self._unacknowledged_since_ns is None and self.wire.is_open():
+                self._pass_segment()
             self._retransmit_ns *= 2
             again_ns = min(loop.now_ns + self._retransmit_ns, self._stuck_since_ns + UNACKNOWLEDGED_NS_MAX)
             loop.at(again_ns, self._retransmit, context=_KERNEL)
@@ -301,15 +301,15 @@ class End(asyncio.Transport):
             return
         if not back.cut:
             if self.peer._gone:
-                self._break(error(errno.ECONNRESET))
+                self._break(connection_error(errno.ECONNRESET))
         elif back.cut_since_ns <= since_ns:
-            self._break(error(errno.ETIMEDOUT))
+            self._break(connection_error(errno.ETIMEDOUT))
         else:  # healed and cut again, so the timeout restarts from the new cut
             self._unacknowledged_since_ns = back.cut_since_ns
             again_ns = back.cut_since_ns + UNACKNOWLEDGED_NS_MAX
             self._loop.at(again_ns, self._check_acknowledged, context=_KERNEL)
 
-    def _watch_buffer(self) -> None:
+    def _update_flow_control(self) -> None:
         """Pause or resume the protocol's writing when the write buffer crosses its limits."""
         size = self.get_write_buffer_size()
         if self._closing or self._protocol is None:
@@ -323,36 +323,36 @@ class End(asyncio.Transport):
 
     # --- Keep-alive
 
-    def ask(self) -> None:
+    def start_keep_alive(self) -> None:
         """Start the keep-alive timer, because the peer may have become unreachable."""
-        if not self._asking and not self._gone:
-            self._asking = True
-            self._loop.at(self._loop.now_ns + IDLE_NS_MAX, self._probe, context=_KERNEL)
+        if not self._keep_alive_pending and not self._gone:
+            self._keep_alive_pending = True
+            self._loop.at(self._loop.now_ns + IDLE_NS_MAX, self._send_keep_alive, context=_KERNEL)
 
-    def _probe(self) -> None:
+    def _send_keep_alive(self) -> None:
         """Send a keep-alive probe if the connection has been idle for long enough, and otherwise reschedule
         it."""
         loop = self._loop
         if self._gone:
             return
         if loop.now_ns < self._heard_ns + IDLE_NS_MAX:
-            loop.at(self._heard_ns + IDLE_NS_MAX, self._probe, context=_KERNEL)
-        elif not self.wire.passes_both_ways():
-            loop.at(loop.now_ns + IDLE_NS_MAX, self._give_up, self._heard_ns, context=_KERNEL)
+            loop.at(self._heard_ns + IDLE_NS_MAX, self._send_keep_alive, context=_KERNEL)
+        elif not self.wire.is_open_both_ways():
+            loop.at(loop.now_ns + IDLE_NS_MAX, self._expire_keep_alive, self._heard_ns, context=_KERNEL)
         elif self.peer._gone:
-            self._break(error(errno.ECONNRESET))
+            self._break(connection_error(errno.ECONNRESET))
         else:
-            self._asking = False
+            self._keep_alive_pending = False
 
-    def _give_up(self, heard_ns: int) -> None:
+    def _expire_keep_alive(self, heard_ns: int) -> None:
         """Break the connection after an unanswered keep-alive probe, unless the peer was heard from
         meanwhile."""
         if not self._gone:
-            self._asking = False
+            self._keep_alive_pending = False
             if self._heard_ns == heard_ns:
-                self._break(error(errno.ETIMEDOUT))
+                self._break(connection_error(errno.ETIMEDOUT))
             else:
-                self.ask()
+                self.start_keep_alive()
 
     # --- Receiving
 
@@ -384,27 +384,27 @@ class End(asyncio.Transport):
 
     # --- Closing
 
-    def _end(self) -> None:
+    def _send_fin(self) -> None:
         if not self._ended:
             self._ended = True
             self._send(FIN, b"")
 
-    def _shut(self) -> None:
+    def _close_in_kernel(self) -> None:
         """Close the connection in the kernel: send a reset if there is unread data, and otherwise a FIN."""
         if any(kind == DATA for kind, _ in self._unread):
             self._reset()
         else:
-            self._end()
+            self._send_fin()
 
-    def orphan(self) -> None:
+    def close_orphaned(self) -> None:
         """Close the connection after its process has died, discarding data that the kernel has not
         accepted."""
         self._drop_unsent()
         if self._closed:
-            self._end()  # unless a FIN is already in flight
+            self._send_fin()  # unless a FIN is already in flight
         else:
             self._closing = self._closed = True
-            self._shut()
+            self._close_in_kernel()
 
     def _drop_unsent(self) -> None:
         """Discard the written data that does not fit in the kernel's send buffer."""
@@ -418,7 +418,7 @@ class End(asyncio.Transport):
             self._sent -= 1
             self._ended = self._ended and kind != FIN
 
-    def vanish(self) -> None:
+    def lose_power(self) -> None:
         """Drop the connection because its host lost power. Segments in flight arrive, but none is
         retransmitted."""
         self._closing = self._closed = True
@@ -428,33 +428,33 @@ class End(asyncio.Transport):
         if not self._stuck:
             before_lost = self._lost - self._arrived - 1 if self._lost > self._arrived else None
             self._flight = deque(islice(flight, before_lost))
-        self.peer.ask()
+        self.peer.start_keep_alive()
 
     def _reset(self) -> None:
         """Forget the connection, and send a reset to the peer."""
         if not self._gone:
             self._forget()
             arrival_ns = max(self._last_arrival_ns, self._loop.now_ns + self.wire.latency_ns)
-            self._loop.at(arrival_ns, self._reset_arrives, context=_KERNEL)
+            self._loop.at(arrival_ns, self._deliver_reset, context=_KERNEL)
 
-    def _reset_arrives(self) -> None:
-        if self.wire.passes():
-            self.peer._break(error(errno.ECONNRESET))
+    def _deliver_reset(self) -> None:
+        if self.wire.is_open():
+            self.peer._break(connection_error(errno.ECONNRESET))
         else:
-            self.peer.ask()
+            self.peer.start_keep_alive()
 
     def reset(self) -> None:
         """Break the connection at both ends with ECONNRESET, as the reset fault does."""
         for end in (self, self.peer):
-            end._break(error(errno.ECONNRESET))
+            end._break(connection_error(errno.ECONNRESET))
 
     def _break(self, why: OSError) -> None:
         """Forget the connection, and report `why` to the protocol's `connection_lost`."""
         if not self._gone:
             self._forget()
-            self.peer.ask()
+            self.peer.start_keep_alive()
             self._closing = True
-            self._tell_lost(why)
+            self._notify_lost(why)
 
     def _forget(self) -> None:
         self._gone = True
@@ -462,7 +462,7 @@ class End(asyncio.Transport):
         self._flight_bytes = 0
         self.host.ends.pop(self, None)
 
-    def _tell_lost(self, why: OSError | None) -> None:
+    def _notify_lost(self, why: OSError | None) -> None:
         if not self._closed:
             self._closed = True
             if self._protocol is not None:

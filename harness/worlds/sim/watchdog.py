@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from types import FrameType
 
 from splitbrain.harness.worlds import WorldError
-from splitbrain.harness.worlds.sim.loop import SimulatedLoop, caller
+from splitbrain.harness.worlds.sim.loop import SimulatedLoop, find_caller
 from splitbrain.harness.worlds.sim.process import Exited
 
 ENDLESS_SECONDS = 30.0
@@ -31,7 +31,7 @@ class Endless(WorldError):
 
 
 @contextmanager
-def watched(loop: SimulatedLoop) -> Iterator[None]:
+def detect_endless_callbacks(loop: SimulatedLoop) -> Iterator[None]:
     """Run the watchdog during the block. It fails the loop with `Endless` if a callback does not return."""
     if (
         not hasattr(signal, "setitimer")
@@ -42,21 +42,21 @@ def watched(loop: SimulatedLoop) -> Iterator[None]:
         return
     seen = -1
 
-    def look(number: int, frame: FrameType | None) -> None:
+    def check_progress(number: int, frame: FrameType | None) -> None:
         nonlocal seen
         process = loop.running
         if process is not None and loop.callbacks == seen:
             loop.fail(
                 Endless(
                     f"{process.name} has computed for {ENDLESS_SECONDS:g} s and does not come back from a "
-                    f"callback at {loop.time():.9f} s: it is at {caller(frame)}"
+                    f"callback at {loop.time():.9f} s: it is at {find_caller(frame)}"
                 )
             )
             loop.kill(process)  # so that the loop ignores the exception below
             raise Exited
         seen = loop.callbacks
 
-    signal.signal(signal.SIGVTALRM, look)
+    signal.signal(signal.SIGVTALRM, check_progress)
     signal.setitimer(signal.ITIMER_VIRTUAL, ENDLESS_SECONDS, ENDLESS_SECONDS)
     try:
         yield

@@ -11,11 +11,11 @@ from splitbrain.harness.worlds.links import reset
 from splitbrain.harness.worlds.ssh import boot, own_clock, shaping
 
 
-class Lacking(NamedTuple):
+class Limitations(NamedTuple):
     """The reasons why a host does not support each kind of fault."""
 
     links: list[str]
-    """Why each shaping mechanism is unavailable (see `shaping.lacking`)."""
+    """Why each shaping mechanism is unavailable (see `shaping.why_unavailable`)."""
     clocks: str | None
     """Why clock faults are unavailable, or None."""
     disks: str | None
@@ -24,11 +24,13 @@ class Lacking(NamedTuple):
     """Why connection resets are unavailable, or None."""
 
 
-def lacking(own_clock_: bool) -> Lacking:
+def find_limitations(own_clock_: bool) -> Limitations:
     """Test this host. `own_clock_` selects setting the host's clock, instead of skewing single processes."""
-    clocks = own_clock.missing() if own_clock_ else vdso.missing()
-    return Lacking(list(shaping.lacking()), clocks, fuse.missing(), reset.missing())
+    clocks = own_clock.why_unavailable() if own_clock_ else vdso.why_unavailable()
+    return Limitations(
+        list(shaping.why_unavailable()), clocks, fuse.why_unavailable(), reset.why_unavailable()
+    )
 
 
 def main(control: io.FileIO, own_clock_: bool) -> None:
-    boot.say(lacking(own_clock_))
+    boot.send_json(find_limitations(own_clock_))

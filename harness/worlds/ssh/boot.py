@@ -48,11 +48,11 @@ def main() -> None:
     # The arguments are "splitbrain" and the four fields of SSH_CONNECTION.
     address, port = sys.argv[4:6] if len(sys.argv) > 5 else (None, 22)
     os.write(1, f"\n{MARK}".encode())
-    say({"kind": kind, "address": address, "port": int(port)})
+    send_json({"kind": kind, "address": address, "port": int(port)})
     signal.alarm(_SILENT_SECONDS)
     order = json.loads(control.readline())
     try:
-        fetch(control, order["folders"])
+        receive_missing(control, order["folders"])
     except OSError as error:
         sys.exit(f"{error.filename or CACHE} cannot be written: {error.strerror}")
     signal.alarm(0)
@@ -61,16 +61,16 @@ def main() -> None:
         importlib.import_module(order["main"]).main(control, order["arguments"])
 
 
-def say(message: object) -> None:
+def send_json(message: object) -> None:
     data = json.dumps(message).encode() + b"\n"
     while data:
         data = data[os.write(1, data) :]
 
 
-def fetch(control: io.FileIO, folders: "list[str]") -> None:
+def receive_missing(control: io.FileIO, directories: "list[str]") -> None:
     os.makedirs(CACHE, exist_ok=True)
-    missing = [name for name in folders if not os.path.exists(os.path.join(CACHE, name))]
-    say(missing)
+    missing = [name for name in directories if not os.path.exists(os.path.join(CACHE, name))]
+    send_json(missing)
     for name in missing:
         left = int(control.readline())
         pieces = []
@@ -81,12 +81,12 @@ def fetch(control: io.FileIO, folders: "list[str]") -> None:
                 sys.exit("the harness is gone")
             pieces.append(piece)
             left -= len(piece)
-        put(name, b"".join(pieces))
-    for name in folders:
-        os.utime(os.path.join(CACHE, name))  # mark it as recently used, for `tidy`
+        unpack(name, b"".join(pieces))
+    for name in directories:
+        os.utime(os.path.join(CACHE, name))  # mark it as recently used, for `remove_unused`
 
 
-def put(name: str, data: bytes) -> None:
+def unpack(name: str, data: bytes) -> None:
     """Unpack a tar into the cache directory `name`, atomically. Another process may be unpacking the same
     one."""
     new = tempfile.mkdtemp(prefix=".new-", dir=CACHE)
@@ -103,7 +103,7 @@ def put(name: str, data: bytes) -> None:
             raise
 
 
-def tidy() -> None:
+def remove_unused() -> None:
     """Remove the cache directories that were not used for 30 days. Call this only while no run is in
     progress."""
     for name in os.listdir(CACHE):

@@ -24,10 +24,10 @@ from importlib.machinery import ModuleSpec, PathFinder
 from types import ModuleType
 from typing import IO, Any
 
-from splitbrain.harness.worlds.node.framing import frame, read_frame
+from splitbrain.harness.worlds.node.framing import encode_frame, read_frame
 from splitbrain.harness.worlds.ssh import boot, watchdog
 
-CLIENTS, MODULES, LACKING = 0, 1, 2
+CLIENTS, MODULES, ERRORS = 0, 1, 2
 _CHUNK_BYTES = 1 << 16
 
 
@@ -36,59 +36,59 @@ def main(control: io.FileIO, arguments: None) -> None:
     outlet = os.dup(1)
     os.dup2(2, 1)  # so that a client's prints cannot corrupt the frames
     ours, theirs = socket.socketpair()
-    said = threading.Lock()
-    answers: queue.SimpleQueue[tuple[int, bytes]] = queue.SimpleQueue()
+    write_lock = threading.Lock()
+    responses: queue.SimpleQueue[tuple[int, bytes]] = queue.SimpleQueue()
 
-    def say(channel: int, data: bytes) -> None:
-        data = frame(channel, data)
-        with said:
+    def send_frame(channel: int, data: bytes) -> None:
+        data = encode_frame(channel, data)
+        with write_lock:
             while data:
                 data = data[os.write(outlet, data) :]
 
-    def carry_in() -> None:
+    def relay_in() -> None:
         stream = io.BufferedReader(control)
         try:
             while True:
-                channel, data = read_frame(lambda count: _exactly(stream, count))
+                channel, data = read_frame(lambda count: _read_exactly(stream, count))
                 if channel == CLIENTS:
                     ours.sendall(data)
                 else:
-                    answers.put((channel, data))
+                    responses.put((channel, data))
         except EOFError:
             os._exit(0)
 
-    def carry_out() -> None:
+    def relay_out() -> None:
         while data := ours.recv(_CHUNK_BYTES):
-            say(CLIENTS, data)
+            send_frame(CLIENTS, data)
 
-    def ask(request: dict[str, str]) -> bytes:
-        say(MODULES, json.dumps(request).encode())
-        channel, data = answers.get()
-        if channel == LACKING:
+    def call_harness(request: dict[str, str]) -> bytes:
+        send_frame(MODULES, json.dumps(request).encode())
+        channel, data = responses.get()
+        if channel == ERRORS:
             raise ImportError(data.decode())
         return data
 
-    watchdog.end_with_run()
-    for work in (carry_in, carry_out):
+    watchdog.exit_with_watchdog()
+    for work in (relay_in, relay_out):
         threading.Thread(target=work, daemon=True).start()
-    sys.meta_path.append(_Borrowed(ask))
+    sys.meta_path.append(_RemoteFinder(call_harness))
     client_host = importlib.import_module("splitbrain.harness.worlds.node.client_host")
     sys.argv[1:] = [str(theirs.detach())]
     client_host.main()
 
 
-def _exactly(stream: IO[bytes], count: int) -> bytes:
+def _read_exactly(stream: IO[bytes], count: int) -> bytes:
     data = stream.read(count)
     if len(data) < count:
         raise EOFError
     return data
 
 
-class _Borrowed:
+class _RemoteFinder:
     """A `sys.meta_path` finder that fetches missing packages from the harness."""
 
-    def __init__(self, ask: Any) -> None:
-        self._ask = ask
+    def __init__(self, call_harness: Any) -> None:
+        self._call_harness = call_harness
         self._lock = threading.Lock()
 
     def find_spec(
@@ -97,12 +97,12 @@ class _Borrowed:
         if path is not None:
             return None  # a submodule: its package was fetched whole
         with self._lock:
-            folder = json.loads(self._ask({"module": name}))
-            if folder is None:
+            directory = json.loads(self._call_harness({"module": name}))
+            if directory is None:
                 return None
-            place = os.path.join(boot.CACHE, folder)
+            place = os.path.join(boot.CACHE, directory)
             if not os.path.exists(place):
-                boot.put(folder, self._ask({"folder": folder}))
+                boot.unpack(directory, self._call_harness({"folder": directory}))
             if place not in sys.path:
                 sys.path.append(place)
         return PathFinder.find_spec(name)

@@ -12,35 +12,35 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.worlds import SetupError
-from splitbrain.harness.worlds.node.framing import frame, read_frame
+from splitbrain.harness.worlds.node.framing import encode_frame, read_frame
 from splitbrain.harness.worlds.ssh import client_host, upload
 from splitbrain.harness.worlds.ssh.connection import close
-from splitbrain.harness.worlds.ssh.program import Program
+from splitbrain.harness.worlds.ssh.program import RemoteProgram
 
 _CHUNK_BYTES = 1 << 16
 
 
-def as_socket(program: Program, kind: Mapping[str, Any], log: Path) -> socket.socket:
+def as_socket(program: RemoteProgram, kind: Mapping[str, Any], log: Path) -> socket.socket:
     """Return a socket for `ClientHost` that is relayed to `program`.
 
     `kind` is the host's platform, as `boot` reports it. The clients' stderr is appended to `log`.
     """
     ours, theirs = socket.socketpair()
     program.channel.settimeout(None)
-    said = threading.Lock()
+    write_lock = threading.Lock()
 
-    def say(channel: int, data: bytes) -> None:
-        with said:
-            program.write(frame(channel, data))
+    def send_frame(channel: int, data: bytes) -> None:
+        with write_lock:
+            program.write(encode_frame(channel, data))
 
-    def carry_in() -> None:
+    def relay_in() -> None:
         with suppress(Exception):  # the other direction reports the failure
             while data := theirs.recv(_CHUNK_BYTES):
-                say(client_host.CLIENTS, data)
+                send_frame(client_host.CLIENTS, data)
         close(program.channel)
 
-    def carry_out() -> None:
-        lent: dict[str, upload.Folder] = {}
+    def relay_out() -> None:
+        offered: dict[str, upload.Directory] = {}
         with suppress(EOFError, OSError):
             while True:
                 channel, data = read_frame(program.read)
@@ -48,33 +48,35 @@ def as_socket(program: Program, kind: Mapping[str, Any], log: Path) -> socket.so
                     theirs.sendall(data)
                     continue
                 try:
-                    answer = client_host.MODULES, _lend(json.loads(data), kind, lent)
+                    response = client_host.MODULES, _serve_import(json.loads(data), kind, offered)
                 except (SetupError, OSError) as error:
-                    answer = client_host.LACKING, str(error).encode()
-                say(*answer)
+                    response = client_host.ERRORS, str(error).encode()
+                send_frame(*response)
         with suppress(OSError):
             theirs.shutdown(socket.SHUT_RDWR)
         inward.join()
         theirs.close()
 
-    def note() -> None:
+    def copy_stderr() -> None:
         with suppress(OSError), log.open("ab") as file:
             while data := program.channel.recv_stderr(_CHUNK_BYTES):
                 file.write(data)
                 file.flush()
 
-    inward = threading.Thread(target=carry_in, daemon=True)
+    inward = threading.Thread(target=relay_in, daemon=True)
     inward.start()
-    for work in (carry_out, note):
+    for work in (relay_out, copy_stderr):
         threading.Thread(target=work, daemon=True).start()
     return ours
 
 
-def _lend(request: Mapping[str, str], kind: Mapping[str, Any], lent: dict[str, upload.Folder]) -> bytes:
+def _serve_import(
+    request: Mapping[str, str], kind: Mapping[str, Any], offered: dict[str, upload.Directory]
+) -> bytes:
     if "folder" in request:
-        return lent[request["folder"]].packed()
-    folder = upload.module(request["module"], kind)
-    if folder is None:
+        return offered[request["folder"]].archive()
+    directory = upload.client_directory(request["module"], kind)
+    if directory is None:
         return b"null"
-    lent[folder.name] = folder
-    return json.dumps(folder.name).encode()
+    offered[directory.name] = directory
+    return json.dumps(directory.name).encode()

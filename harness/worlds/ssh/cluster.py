@@ -28,38 +28,43 @@ from splitbrain.harness.worlds import (
     SetupError,
     Shape,
     Skew,
-    cannot,
     shapes,
+    unsupported_error,
 )
-from splitbrain.harness.worlds.links.reset import RESETS
+from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.node.framing import HarnessEnd, read_frame
 from splitbrain.harness.worlds.real import client_proxy, packages
 from splitbrain.harness.worlds.real.client_proxy import ClientHost
-from splitbrain.harness.worlds.real.cluster import CLOCKS
-from splitbrain.harness.worlds.real.control import Host, numbered
-from splitbrain.harness.worlds.real.disk_faults import DISKS, ROT, OnDisks
-from splitbrain.harness.worlds.real.threads import made_on_thread, on_thread
-from splitbrain.harness.worlds.resources import SCARCITY
-from splitbrain.harness.worlds.ssh import abilities, hosts, leftovers, program, shaping, upload
-from splitbrain.harness.worlds.ssh import client_proxy as lending
-from splitbrain.harness.worlds.ssh import watchdog as keeper
-from splitbrain.harness.worlds.ssh.abilities import Lacking
-from splitbrain.harness.worlds.ssh.connection import Lost, Remote, as_socket, close
-from splitbrain.harness.worlds.ssh.line import Line, Over
-from splitbrain.harness.worlds.ssh.program import Order, Program
+from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
+from splitbrain.harness.worlds.real.control import NodeHandle, number_links
+from splitbrain.harness.worlds.real.disk_faults import (
+    CORRUPTION_CAPABILITIES,
+    DISK_CAPABILITIES,
+    DiskFaultCluster,
+)
+from splitbrain.harness.worlds.real.threads import create_on_thread, run_on_thread
+from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
+from splitbrain.harness.worlds.ssh import abilities, hosts, leftovers, program, shaping, upload, watchdog
+from splitbrain.harness.worlds.ssh import client_proxy as ssh_client_proxy
+from splitbrain.harness.worlds.ssh.abilities import Limitations
+from splitbrain.harness.worlds.ssh.connection import ConnectionLost, Remote, as_socket, close
+from splitbrain.harness.worlds.ssh.line import RunEnded, WatchdogStream
+from splitbrain.harness.worlds.ssh.program import LaunchPlan, RemoteProgram
 
 _Result = TypeVar("_Result")
 
-CAPABILITIES = ROT | SCARCITY | {"commands", "clients", "users", "kill", "pause", "cut"}
-SHAPES = shapes.KERNELS
+CAPABILITIES = (
+    CORRUPTION_CAPABILITIES | RESOURCE_CAPABILITIES | {"commands", "clients", "users", "kill", "pause", "cut"}
+)
+SHAPE_CAPABILITIES = shapes.KERNELS
 """The link-shaping capabilities, which require netem or netfilter queues on every host."""
 
-OWN_CLOCKS = frozenset({"clock offset", "clock reading"})
+HOST_CLOCK_CAPABILITIES = frozenset({"clock offset", "clock reading"})
 """The clock capabilities with `--clocks=hosts`, which sets the hosts' own clocks."""
 
 _PIECE_BYTES = 1 << 16
 """The size of the chunks in which a file is written. A control message can hold only about 200 kB."""
-_KNOCK_SECONDS = 1.0
+_DIRECT_CONNECT_SECONDS = 1.0
 _CLOCK_SECONDS_MAX = 2.0
 """The largest offset of a host's clock that causes no warning."""
 
@@ -84,7 +89,7 @@ class Ssh:
 
     def missing(self) -> str | None:
         try:
-            hosts.library()
+            hosts.import_paramiko()
         except SetupError as error:
             return str(error)
         return None
@@ -93,33 +98,35 @@ class Ssh:
         return [host.name for host in self._hosts()]
 
     def besides(self) -> frozenset[str]:
-        return _besides(self._lacking(), self._own_clocks)
+        return _extra_capabilities(self._limitations(), self._own_clocks)
 
-    def _lacking(self) -> Sequence[Lacking]:
-        return _lacking(tuple(self._hosts()), self._own_clocks)
+    def _limitations(self) -> Sequence[Limitations]:
+        return _probe_hosts(tuple(self._hosts()), self._own_clocks)
 
     @property
     def _own_clocks(self) -> bool:
-        if (said := self.options["clocks"]) not in (None, "hosts"):
-            raise SetupError(f"--clocks={said}: the only value is `hosts`, which sets the hosts' own clocks")
-        return said is not None
+        if (reported := self.options["clocks"]) not in (None, "hosts"):
+            raise SetupError(
+                f"--clocks={reported}: the only value is `hosts`, which sets the hosts' own clocks"
+            )
+        return reported is not None
 
     def forbidden(self) -> Mapping[str, str]:
         there = self._hosts()
         return {
             capability: f"{host.name}: {why}"
-            for host, lacking in zip(there, self._lacking(), strict=True)
+            for host, lacking in zip(there, self._limitations(), strict=True)
             for capabilities, why in (
-                (CLOCKS, lacking.clocks),
-                (DISKS, lacking.disks),
-                (RESETS, lacking.resets),
+                (CLOCK_CAPABILITIES, lacking.clocks),
+                (DISK_CAPABILITIES, lacking.disks),
+                (RESET_CAPABILITIES, lacking.resets),
             )
             if why is not None
             for capability in capabilities
         }
 
     def shaped_by(self) -> str:
-        lacking = self._lacking()
+        lacking = self._limitations()
         ways = {f"netfilter's queues, since {one.links[0]}" if one.links else "netem" for one in lacking}
         return " and ".join(sorted(ways))
 
@@ -127,17 +134,17 @@ class Ssh:
         return self._host_list().hosts
 
     def _host_list(self) -> hosts.HostList:
-        said = self.options["hosts"]
-        if said is None:
+        reported = self.options["hosts"]
+        if reported is None:
             raise SetupError(
                 "the ssh world needs hosts: --hosts=web1,web2,web3, or a file with them, such as "
                 "`vagrant ssh-config` prints"
             )
-        return hosts.load(said)
+        return hosts.load(reported)
 
     def clean(self) -> Iterator[str]:
-        said = self.options["hosts"]
-        yield from leftovers.clean(None if said is None else hosts.read(said), self.tell)
+        reported = self.options["hosts"]
+        yield from leftovers.clean(None if reported is None else hosts.read(reported), self.tell)
 
     def run(self, main: Coroutine[Any, Any, _Result]) -> _Result:
         return asyncio.run(main)
@@ -151,8 +158,8 @@ class Ssh:
         for line in (*listed.notes, *(host.describe() for host in there[: len(nodes)])):
             self.tell(line)
         remotes = {node: Remote(node, host) for node, host in zip(nodes, there, strict=False)}
-        disks = bool(self.needed & DISKS)
-        wanted = await on_thread(packages.require, self.packages)
+        disks = bool(self.needed & DISK_CAPABILITIES)
+        wanted = await run_on_thread(packages.require, self.packages)
         cluster = SshCluster(
             remotes, directory, self.tell, disks=disks, own_clocks=self._own_clocks, wanted=wanted
         )
@@ -165,35 +172,40 @@ class Ssh:
 
 
 @functools.cache
-def _lacking(there: tuple[hosts.Host, ...], own_clocks: bool) -> Sequence[Lacking]:
+def _probe_hosts(there: tuple[hosts.Host, ...], own_clocks: bool) -> Sequence[Limitations]:
     """Test which faults each host supports. Raises SetupError if a host is unreachable."""
 
-    def ask(host: hosts.Host) -> Lacking:
+    def probe(host: hosts.Host) -> Limitations:
         remote = Remote(host.name, host)
         try:
-            order = Order([upload.harness()], abilities.__name__, own_clocks)
-            return Lacking(*program.begin(remote, lambda said: order, lambda line: None).hear())
-        except Lost as error:
+            order = LaunchPlan([upload.harness_directory()], abilities.__name__, own_clocks)
+            return Limitations(*program.start(remote, lambda reported: order, lambda line: None).read_json())
+        except ConnectionLost as error:
             remote.fail(str(error))
         finally:
             remote.close()
 
     with ThreadPoolExecutor() as threads:
-        return list(threads.map(ask, there))
+        return list(threads.map(probe, there))
 
 
-def _besides(lacking: Iterable[Lacking], own_clocks: bool) -> frozenset[str]:
+def _extra_capabilities(lacking: Iterable[Limitations], own_clocks: bool) -> frozenset[str]:
     """Return the optional capabilities that all hosts have, given their test results."""
-    told = list(lacking)
-    shapes = SHAPES if all(len(one.links) < shaping.WAYS for one in told) else frozenset()
-    own = OWN_CLOCKS if own_clocks else CLOCKS
-    clocks = own if all(one.clocks is None for one in told) else frozenset()
-    disks = DISKS if all(one.disks is None for one in told) else frozenset()
-    return shapes | clocks | disks | (RESETS if all(one.resets is None for one in told) else frozenset())
+    items = list(lacking)
+    shapes = SHAPE_CAPABILITIES if all(len(one.links) < shaping.MECHANISMS for one in items) else frozenset()
+    own = HOST_CLOCK_CAPABILITIES if own_clocks else CLOCK_CAPABILITIES
+    clocks = own if all(one.clocks is None for one in items) else frozenset()
+    disks = DISK_CAPABILITIES if all(one.disks is None for one in items) else frozenset()
+    return (
+        shapes
+        | clocks
+        | disks
+        | (RESET_CAPABILITIES if all(one.resets is None for one in items) else frozenset())
+    )
 
 
 @dataclass(frozen=True)
-class _Machine:
+class _HostInfo:
     """What the harness has learned about one host."""
 
     kind: Mapping[str, Any]
@@ -206,18 +218,18 @@ class _Machine:
     """The greeting of the host's watchdog."""
     direct: str | None
     """The address at which the harness reaches the host's ports without SSH, or None if it cannot."""
-    visitor: str | None
+    source_address: str | None
     """The source address of the harness's direct connections."""
     wanted: Sequence[packages.Package]
     """The Python packages that the system needs on the host."""
 
     @cached_property
-    def agent(self) -> Sequence[upload.Folder]:
+    def agent(self) -> Sequence[upload.Directory]:
         """The directories with this project's agent and the system's packages, for this host's platform."""
-        return upload.agent(), upload.libraries(self.wanted, self.kind)
+        return upload.agent_directory(), upload.libraries_directory(self.wanted, self.kind)
 
 
-class SshCluster(OnDisks):
+class SshCluster(DiskFaultCluster):
     """A `Cluster` of SSH hosts. It is bound to the event loop on which `Ssh.open` created it."""
 
     capabilities = CAPABILITIES
@@ -243,9 +255,9 @@ class SshCluster(OnDisks):
         self._tell = tell
         self._own_clocks = own_clocks
         self._wanted = wanted
-        self._machines: dict[str, _Machine] = {}
+        self._machines: dict[str, _HostInfo] = {}
         self._addresses: dict[str, str] = {}
-        self._lines: dict[str, Line] = {}
+        self._lines: dict[str, WatchdogStream] = {}
         self._ends: dict[str, HarnessEnd] = {}
         self._agents: dict[str, asyncio.Task[None]] = {}
         """The running or finished upload of the agent to each node."""
@@ -263,23 +275,23 @@ class SshCluster(OnDisks):
             raise SetupError(f"no logs can be kept in {self._directory}: {error}") from error
         # Claim one host first, so that two simultaneous runs do not each get some of the hosts.
         first, *others = sorted(self.nodes, key=lambda node: self._remotes[node].host.hostname)
-        await self._take(first)
-        taken = await asyncio.gather(*map(self._take, others), return_exceptions=True)
+        await self._claim_host(first)
+        taken = await asyncio.gather(*map(self._claim_host, others), return_exceptions=True)
         for one in taken:
             if isinstance(one, BaseException):
                 raise one
         for node in self.nodes:
-            self._hosts[node] = Host(node, self._ends[node].socket, self._ended)
+            self._hosts[node] = NodeHandle(node, self._ends[node].socket, self._handle_exit)
         self._addresses = {node: self._find_address(node) for node in self.nodes}
-        known = {address for node in self.nodes for address in self._said_addresses(node)}
+        known = {address for node in self.nodes for address in self._reported_addresses(node)}
         for node, host in self._machines.items():
-            if host.visitor in known:  # the harness runs on a node's host, so cuts would affect it
+            if host.source_address in known:  # the harness runs on a node's host, so cuts would affect it
                 self._machines[node] = replace(host, direct=None)
-        able = CAPABILITIES | _besides(map(self._lacking, self.nodes), self._own_clocks)
-        self.capabilities = able if self._disks else able - DISKS
-        await asyncio.gather(*map(self._introduce, self.nodes))
+        able = CAPABILITIES | _extra_capabilities(map(self._limitations, self.nodes), self._own_clocks)
+        self.capabilities = able if self._disks else able - DISK_CAPABILITIES
+        await asyncio.gather(*map(self._check_reachability, self.nodes))
 
-    async def _introduce(self, node: str) -> None:
+    async def _check_reachability(self, node: str) -> None:
         """Warn if the node cannot reach the others. It is not an error: a firewall may admit only the
         system's ports."""
         others = {self.address(other): other for other in self.nodes if other != node}
@@ -293,38 +305,40 @@ class SshCluster(OnDisks):
                 f"{self._remotes[node]} does not get through to {names}: is there a firewall between them?"
             )
 
-    async def _take(self, node: str) -> None:
-        await on_thread(self._begin, node, threads=self._remotes[node].threads)
+    async def _claim_host(self, node: str) -> None:
+        await run_on_thread(self._start_watchdog, node, threads=self._remotes[node].threads)
 
-    def _begin(self, node: str) -> None:
+    def _start_watchdog(self, node: str) -> None:
         """Start the watchdog on the node's host, and record what it reports. Raises SetupError on failure."""
         remote = self._remotes[node]
-        said: Mapping[str, Any] = {}
+        reported: Mapping[str, Any] = {}
 
-        def begin(again: bool) -> Program:
-            def plan(host: Mapping[str, Any]) -> Order:
-                nonlocal said
-                said = host
-                self._remember(remote)
+        def start_relay(again: bool) -> RemoteProgram:
+            def plan(host: Mapping[str, Any]) -> LaunchPlan:
+                nonlocal reported
+                reported = host
+                self._record_host(remote)
                 ports = sorted({host["port"], *(one.host.port for one in self._remotes.values())})
                 order = {"run": self.run_name, "again": again, "home": self.home(node), "ports": ports}
-                order |= {"gone": keeper.GONE_SECONDS, "disk": self._disks, "own clock": self._own_clocks}
-                return Order([upload.harness()], "splitbrain.harness.worlds.ssh.watchdog", order)
+                order |= {"gone": watchdog.GONE_SECONDS, "disk": self._disks, "own clock": self._own_clocks}
+                return LaunchPlan(
+                    [upload.harness_directory()], "splitbrain.harness.worlds.ssh.watchdog", order
+                )
 
-            patience = {"patience": keeper.SILENT_SECONDS} if again else {}
-            return program.begin(remote, plan, self._tell, **patience)
+            options = {"timeout": watchdog.SILENT_SECONDS} if again else {}
+            return program.start(remote, plan, self._tell, **options)
 
-        def take_up(again: bool = True) -> tuple[Program, Mapping[str, Any]]:
-            relay = begin(again)
-            greeting = relay.hear()
+        def open_relay(again: bool = True) -> tuple[RemoteProgram, Mapping[str, Any]]:
+            relay = start_relay(again)
+            greeting = relay.read_json()
             if "error" in greeting:
                 close(relay.channel)
-                raise Over(greeting["error"])
+                raise RunEnded(greeting["error"])
             return relay, greeting
 
         try:
-            relay, greeting = take_up(again=False)
-        except (Lost, Over) as error:
+            relay, greeting = open_relay(again=False)
+        except (ConnectionLost, RunEnded) as error:
             remote.fail(str(error))
         off = greeting["clock"] - time.time()
         if abs(off) > _CLOCK_SECONDS_MAX:
@@ -332,26 +346,32 @@ class SshCluster(OnDisks):
                 f"{remote}: its clock is {abs(off):,.0f} s {'ahead' if off > 0 else 'behind'}, and its log "
                 "with it: sudo timedatectl set-ntp true"
             )
-        line = Line(remote, relay, lambda: take_up()[0], self._note)
+        line = WatchdogStream(remote, relay, lambda: open_relay()[0], self._log)
         try:
             read_frame(line.read)
         except EOFError:
             remote.fail(f"nothing can be run there: {line.why}")
         self._lines[node] = line
         self._ends[node] = HarnessEnd(line)
-        visitor = self._knock(remote, greeting)
-        direct = remote.peer if visitor is not None else None
-        self._machines[node] = _Machine(
-            said["kind"], said["address"], said["port"], greeting, direct, visitor, self._wanted
+        source_address = self._test_direct_route(remote, greeting)
+        direct = remote.peer if source_address is not None else None
+        self._machines[node] = _HostInfo(
+            reported["kind"],
+            reported["address"],
+            reported["port"],
+            greeting,
+            direct,
+            source_address,
+            self._wanted,
         )
 
-    def _remember(self, remote: Remote) -> None:
+    def _record_host(self, remote: Remote) -> None:
         try:
             leftovers.remember(remote.host)
         except OSError as error:
             self._tell(f"{remote}: `splitbrain clean --machines` will not know it: {error}")
 
-    def _knock(self, remote: Remote, greeting: Mapping[str, Any]) -> str | None:
+    def _test_direct_route(self, remote: Remote, greeting: Mapping[str, Any]) -> str | None:
         """Test a direct connection to the host, and return its source address, or None if it fails.
 
         The host's random token proves that the connection reached that very host.
@@ -359,14 +379,16 @@ class SshCluster(OnDisks):
         if remote.peer is None or remote.peer not in greeting["addresses"]:
             return None
         try:
-            with socket.create_connection((remote.peer, greeting["door"]), timeout=_KNOCK_SECONDS) as door:
+            with socket.create_connection(
+                (remote.peer, greeting["door"]), timeout=_DIRECT_CONNECT_SECONDS
+            ) as door:
                 word = door.recv(len(greeting["word"]), socket.MSG_WAITALL)
-                visitor: str = door.getsockname()[0]
+                source_address: str = door.getsockname()[0]
         except OSError:
             return None
-        return visitor if word.decode(errors="replace") == greeting["word"] else None
+        return source_address if word.decode(errors="replace") == greeting["word"] else None
 
-    def _note(self, line: str) -> None:
+    def _log(self, line: str) -> None:
         self._tell(line)
         with (self._directory / "ssh.log").open("a") as log:
             log.write(f"{time.strftime('%H:%M:%S')} {line}\n")
@@ -375,29 +397,32 @@ class SshCluster(OnDisks):
         if self._closed:
             return
         self._closed = True
-        await self._end_clients()
-        for bringing in self._agents.values():
-            bringing.cancel()  # no-op for finished uploads
-            await asyncio.wait([bringing])
-        await self._end_nodes()
+        await self._close_clients()
+        for uploading in self._agents.values():
+            uploading.cancel()  # no-op for finished uploads
+            await asyncio.wait([uploading])
+        await self._kill_nodes()
         for node in self._ends.keys() - self._hosts.keys():
             self._ends[node].socket.close()
         await asyncio.gather(
-            *(on_thread(end.wait, threads=self._remotes[node].threads) for node, end in self._ends.items())
+            *(
+                run_on_thread(end.wait, threads=self._remotes[node].threads)
+                for node, end in self._ends.items()
+            )
         )
         for remote in self._remotes.values():
             remote.close()
         if self._local is not None:
-            await on_thread(self._local.wait)  # it exits when its socket closes
+            await run_on_thread(self._local.wait)  # it exits when its socket closes
 
     # --- Addresses and files
 
-    def _own(self, node: str) -> set[str]:
+    def _unique_addresses(self, node: str) -> set[str]:
         """Return the addresses that no other host has. Duplicates belong to host-local networks."""
-        others = {one for other in self.nodes if other != node for one in self._said_addresses(other)}
-        return set(self._said_addresses(node)) - others
+        others = {one for other in self.nodes if other != node for one in self._reported_addresses(other)}
+        return set(self._reported_addresses(node)) - others
 
-    def _said_addresses(self, node: str) -> Sequence[str]:
+    def _reported_addresses(self, node: str) -> Sequence[str]:
         found: Sequence[str] = self._machines[node].greeting["addresses"]
         return found
 
@@ -407,7 +432,7 @@ class SshCluster(OnDisks):
         remote, dialled = self._remotes[node], self._machines[node].dialled
         if remote.host.address is not None:
             return remote.host.address
-        own = sorted(one for one in self._own(node) if ":" not in one)
+        own = sorted(one for one in self._unique_addresses(node) if ":" not in one)
         if dialled in own:
             return dialled
         if len(own) != 1:
@@ -420,14 +445,14 @@ class SshCluster(OnDisks):
     def _all_addresses(self, node: str) -> set[str]:
         """Return the host's unique addresses and its configured one, which in a cloud may not be on any
         interface."""
-        return self._own(node) | {self.address(node)}
+        return self._unique_addresses(node) | {self.address(node)}
 
     def address(self, node: str) -> str:
         return self._addresses[node]
 
     def home(self, node: str) -> str:
         self._index[node]
-        return f"{keeper.HOMES}/{node}"
+        return f"{watchdog.HOMES}/{node}"
 
     async def write(self, node: str, name: str, data: bytes) -> None:
         path = f"{self.home(node)}/{name}"
@@ -455,35 +480,35 @@ class SshCluster(OnDisks):
     async def start(
         self, node: str, argv: Sequence[str], env: Mapping[str, str], user: str | None = None
     ) -> None:
-        await self._bring_agent(node, argv)
+        await self._ensure_agent(node, argv)
         await self._boot_node(node)
         await self._start_process(node, argv, {**self._environment(node), **env}, user)
 
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
     ) -> Completed:
-        await self._bring_agent(node, argv)
+        await self._ensure_agent(node, argv)
         return await self._hosts[node].run(argv, self._environment(node), timeout, user)
 
     def _environment(self, node: str) -> Mapping[str, str]:
         found: Mapping[str, str] = self._machines[node].greeting["environment"]
         return found
 
-    async def _bring_agent(self, node: str, argv: Sequence[str]) -> None:
+    async def _ensure_agent(self, node: str, argv: Sequence[str]) -> None:
         """Upload the agent and its packages if `argv` runs the node's Python and they are not there yet."""
         if list(argv[:2]) != list(self.python(node)[:2]):
             return
-        bringing = self._agents.get(node)
-        if bringing is None or (bringing.done() and (bringing.cancelled() or bringing.exception())):
-            call = on_thread(self._bring, node, threads=self._remotes[node].threads)
-            bringing = self._agents[node] = asyncio.create_task(call)
-        await asyncio.shield(bringing)
+        uploading = self._agents.get(node)
+        if uploading is None or (uploading.done() and (uploading.cancelled() or uploading.exception())):
+            call = run_on_thread(self._upload_agent, node, threads=self._remotes[node].threads)
+            uploading = self._agents[node] = asyncio.create_task(call)
+        await asyncio.shield(uploading)
 
-    def _bring(self, node: str) -> None:
+    def _upload_agent(self, node: str) -> None:
         # Use a separate connection, so that a slow upload does not delay the heartbeats.
-        remote, order = Remote(node, self._remotes[node].host), Order(self._machines[node].agent)
+        remote, order = Remote(node, self._remotes[node].host), LaunchPlan(self._machines[node].agent)
         try:
-            program.insist(remote, lambda: program.begin(remote, lambda host: order, self._tell).end())
+            program.retry(remote, lambda: program.start(remote, lambda host: order, self._tell).end())
         finally:
             remote.close()
 
@@ -491,15 +516,15 @@ class SshCluster(OnDisks):
 
     async def cut(self, links: Iterable[Link]) -> None:
         wanted = set(links)
-        numbered(wanted, self._index)  # raises for an unknown link
+        number_links(wanted, self._index)  # raises for an unknown link
         done = await asyncio.gather(
-            *(self._deafen(node, wanted) for node in self.nodes), return_exceptions=True
+            *(self._drop_incoming(node, wanted) for node in self.nodes), return_exceptions=True
         )
         for one in done:
             if isinstance(one, BaseException):
                 raise one
 
-    async def _deafen(self, node: str, cut: Set[Link]) -> None:
+    async def _drop_incoming(self, node: str, cut: Set[Link]) -> None:
         """Have the node's host drop the packets of the nodes whose links to it are in `cut`."""
         senders = sorted({one for sender, to in cut if to == node for one in self._all_addresses(sender)})
         try:
@@ -508,18 +533,18 @@ class SshCluster(OnDisks):
             raise InjectionError(f"{self._remotes[node]}: {self._lines[node].why or error}") from error
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
-        if lacking := self._unshaped():
+        if lacking := self._describe_unshapeable():
             raise InjectionError(f"nothing shapes links there: {'; '.join(lacking)}")
-        numbered(links, self._index)  # raises for an unknown link
+        number_links(links, self._index)  # raises for an unknown link
 
         async def apply(node: str) -> None:
             shapes: dict[Shape, list[Sequence[str]]] = {}
             for (sender, receiver), shape in links.items():
                 if sender == node:
                     shapes.setdefault(shape, []).append(sorted(self._all_addresses(receiver)))
-            told = [(asdict(shape), receivers) for shape, receivers in shapes.items()]
+            items = [(asdict(shape), receivers) for shape, receivers in shapes.items()]
             try:
-                await self._hosts[node].request({"op": "shape", "shapes": told})
+                await self._hosts[node].request({"op": "shape", "shapes": items})
             except InjectionError as error:
                 raise InjectionError(f"{self._remotes[node]}: {error}") from error
 
@@ -533,25 +558,25 @@ class SshCluster(OnDisks):
         own = {machine.port for machine in self._machines.values()}
         return sorted(own | {one.host.port for one in self._remotes.values()})
 
-    def _unshaped(self) -> list[str]:
+    def _describe_unshapeable(self) -> list[str]:
         """Describe each host that cannot shape links, with the reasons."""
-        lacking = {node: self._lacking(node).links for node in self.nodes}
+        lacking = {node: self._limitations(node).links for node in self.nodes}
         return [
             f"{self._remotes[node]}: {', and '.join(why)}"
             for node, why in lacking.items()
-            if len(why) == shaping.WAYS
+            if len(why) == shaping.MECHANISMS
         ]
 
     async def set_clock(self, node: str, skew: Skew) -> None:
         if not self._own_clocks:
             await super().set_clock(node, skew)
         elif lacking := skew.needs - self.capabilities:
-            raise cannot(self, *sorted(lacking))
+            raise unsupported_error(self, *sorted(lacking))
         else:
             await self._hosts[node].request({"op": "date", "offset": skew.offset})
 
-    def _lacking(self, node: str) -> Lacking:
-        return Lacking(*self._machines[node].greeting["lacking"])
+    def _limitations(self, node: str) -> Limitations:
+        return Limitations(*self._machines[node].greeting["lacking"])
 
     async def connect(
         self, factory: Callable[[], asyncio.Protocol], node: str, port: int
@@ -560,21 +585,23 @@ class SshCluster(OnDisks):
         if (direct := self._machines[node].direct) is not None:
             return await loop.create_connection(factory, direct, port)
         threads = self._remotes[node].threads
-        sock = await made_on_thread(self._tunnel, node, port, undo=socket.socket.close, threads=threads)
+        sock = await create_on_thread(
+            self._open_tunnel, node, port, undo=socket.socket.close, threads=threads
+        )
         try:
             return await loop.create_connection(factory, sock=sock)
         except BaseException:
             sock.close()
             raise
 
-    def _tunnel(self, node: str, port: int) -> socket.socket:
+    def _open_tunnel(self, node: str, port: int) -> socket.socket:
         return as_socket(self._remotes[node].dial(self.address(node), port))
 
     async def _start_client_host(self, at: str | None) -> ClientHost:
         log = self._directory / "clients.log"
         if at is not None:
-            sock = await on_thread(self._visit, at, threads=self._remotes[at].threads)
-            return await ClientHost.on(sock, log, path=())
+            sock = await run_on_thread(self._spawn_client_host, at, threads=self._remotes[at].threads)
+            return await ClientHost.from_socket(sock, log, path=())
         for node in self.nodes:
             if self._machines[node].direct != self.address(node):
                 self._remotes[node].fail(
@@ -592,11 +619,11 @@ class SshCluster(OnDisks):
                 stderr=file,
                 start_new_session=True,
             )
-        return await ClientHost.on(ours, log)
+        return await ClientHost.from_socket(ours, log)
 
-    def _visit(self, node: str) -> socket.socket:
+    def _spawn_client_host(self, node: str) -> socket.socket:
         """Start a client host process on the node's host, and return a socket to it."""
         remote, kind = self._remotes[node], self._machines[node].kind
-        order = Order([upload.harness()], "splitbrain.harness.worlds.ssh.client_host")
-        visit = program.insist(remote, lambda: program.begin(remote, lambda host: order, self._tell))
-        return lending.as_socket(visit, kind, self._directory / "clients.log")
+        order = LaunchPlan([upload.harness_directory()], "splitbrain.harness.worlds.ssh.client_host")
+        visit = program.retry(remote, lambda: program.start(remote, lambda host: order, self._tell))
+        return ssh_client_proxy.as_socket(visit, kind, self._directory / "clients.log")

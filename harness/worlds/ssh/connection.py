@@ -20,14 +20,14 @@ from splitbrain.harness.worlds.ssh.host import Host
 
 CONNECT_SECONDS = 10.0
 """The timeout for each step of connecting."""
-_AGAIN_SECONDS = 5.0
+_RECONNECT_SECONDS = 5.0
 """The shorter timeout for reconnecting, which must succeed before the host's watchdog ends the run."""
 _THREADS = 16
 """The size of each host's thread pool. With separate pools, a slow host does not block the others."""
 _CHUNK_BYTES = 1 << 16
 
 
-class Lost(Exception):
+class ConnectionLost(Exception):
     """An error raised when the host is unreachable for the moment."""
 
 
@@ -112,7 +112,7 @@ class Remote:
         """
         with self._lock:
             if self._closed:
-                raise Lost("the cluster is closed")
+                raise ConnectionLost("the cluster is closed")
             if self._client is not None and not self._client.get_transport().is_active():
                 self._hang_up()
             if self._client is None:
@@ -136,8 +136,8 @@ class Remote:
             self._client = None
 
     @property
-    def _patience(self) -> float:
-        return _AGAIN_SECONDS if self._answered else CONNECT_SECONDS
+    def _timeout(self) -> float:
+        return _RECONNECT_SECONDS if self._answered else CONNECT_SECONDS
 
     def _connect(self, host: Host) -> Any:
         import paramiko
@@ -154,10 +154,10 @@ class Remote:
                 host.user,
                 key_filename=keys or None,
                 look_for_keys=not host.keys,  # as `ssh -i` does
-                sock=self._way(host),
-                timeout=self._patience,
-                banner_timeout=self._patience,
-                auth_timeout=self._patience,
+                sock=self._open_socket(host),
+                timeout=self._timeout,
+                banner_timeout=self._timeout,
+                auth_timeout=self._timeout,
                 transport_factory=check.make_transport,
             )
         except _UntrustedKey as error:
@@ -170,23 +170,23 @@ class Remote:
             )
         except paramiko.ChannelException as error:
             client.close()
-            raise Lost(f"no way leads to {where} from the host before it: {error.text}") from error
+            raise ConnectionLost(f"no way leads to {where} from the host before it: {error.text}") from error
         except paramiko.SSHException as error:
             client.close()
-            raise Lost(f"{where} does not speak SSH as it should: {error}") from error
+            raise ConnectionLost(f"{where} does not speak SSH as it should: {error}") from error
         except EOFError as error:
             client.close()
-            raise Lost(f"{where} has closed the connection") from error
+            raise ConnectionLost(f"{where} has closed the connection") from error
         except OSError as error:
             client.close()
-            raise Lost(f"no SSH server answers at {where}: {error.strerror or error}") from error
+            raise ConnectionLost(f"no SSH server answers at {where}: {error.strerror or error}") from error
         return client
 
     def _refuse(self, client: Any, why: str) -> NoReturn:
         client.close()
         self.fail(why)
 
-    def _way(self, host: Host) -> Any:
+    def _open_socket(self, host: Host) -> Any:
         """Return a socket to the host's SSH server: direct, through a jump host, or through a
         ProxyCommand."""
         import paramiko
@@ -195,14 +195,14 @@ class Remote:
             return paramiko.ProxyCommand(shlex.join(["sh", "-c", f"exec {host.command}"]))  # as ssh does
         if host.jump is not None:
             before = self._connect(host.jump)
-            way = before.get_transport().open_channel(
-                "direct-tcpip", (host.hostname, host.port), ("", 0), timeout=self._patience
+            channel = before.get_transport().open_channel(
+                "direct-tcpip", (host.hostname, host.port), ("", 0), timeout=self._timeout
             )
-            way.before = before  # keep the jump host's client alive as long as the channel
-            return way
+            channel.before = before  # keep the jump host's client alive as long as the channel
+            return channel
         # A name may resolve to several machines, so reconnect to the same address.
         there = self.peer if host is self.host and self.peer is not None else host.hostname
-        sock = socket.create_connection((there, host.port), timeout=self._patience)
+        sock = socket.create_connection((there, host.port), timeout=self._timeout)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if host is self.host:
             self.peer = sock.getpeername()[0]
@@ -222,7 +222,7 @@ class Remote:
                     "its SSH server forbids forwarding: AllowTcpForwarding yes, in /etc/ssh/sshd_config"
                 )
             raise ConnectionRefusedError(str(error)) from error
-        except (paramiko.SSHException, EOFError, Lost) as error:
+        except (paramiko.SSHException, EOFError, ConnectionLost) as error:
             raise OSError(str(error) or "the connection was lost") from error
 
 
@@ -246,13 +246,13 @@ def as_socket(channel: Any) -> socket.socket:
     ours, theirs = socket.socketpair()
     channel.settimeout(None)
 
-    def carry_in() -> None:
+    def relay_in() -> None:
         with suppress(OSError):  # the other direction reports the failure
             while data := theirs.recv(_CHUNK_BYTES):
                 send(channel, data)
         close(channel)
 
-    def carry_out() -> None:
+    def relay_out() -> None:
         with suppress(OSError):
             while data := channel.recv(_CHUNK_BYTES):
                 theirs.sendall(data)
@@ -261,7 +261,7 @@ def as_socket(channel: Any) -> socket.socket:
         inward.join()
         theirs.close()
 
-    inward = threading.Thread(target=carry_in, daemon=True)
+    inward = threading.Thread(target=relay_in, daemon=True)
     inward.start()
-    threading.Thread(target=carry_out, daemon=True).start()
+    threading.Thread(target=relay_out, daemon=True).start()
     return ours

@@ -36,31 +36,31 @@ class Firewall(Protocol):
         ...
 
 
-def put_up(run: str, ports: Sequence[int]) -> Firewall:
+def install(run: str, ports: Sequence[int]) -> Firewall:
     """Install the run's rules, which drop nothing yet and exempt the SSH `ports`. Raises OSError."""
     try:
-        return _Tables(run, ports)
-    except OSError as lacking:  # no library
+        return _NftablesFirewall(run, ports)
+    except OSError as missing:  # no library
         if shutil.which("iptables-restore") is None:
             raise OSError(
-                f"no links can be cut: there is neither nftables ({lacking}) nor iptables. "
+                f"no links can be cut: there is neither nftables ({missing}) nor iptables. "
                 "Install one: sudo apt-get install nftables"
-            ) from lacking
-    return _Chains(run, ports)
+            ) from missing
+    return _IptablesFirewall(run, ports)
 
 
-def runs() -> list[str]:
+def list_runs() -> list[str]:
     """Return the names of the runs that have rules on this host."""
-    return sorted({run for kind in (_Tables, _Chains) for run in kind.runs()})
+    return sorted({run for kind in (_NftablesFirewall, _IptablesFirewall) for run in kind.list_runs()})
 
 
-def take_down(run: str) -> None:
+def remove(run: str) -> None:
     """Remove the run's rules, if there are any."""
-    for kind in (_Tables, _Chains):
+    for kind in (_NftablesFirewall, _IptablesFirewall):
         kind.remove(run)
 
 
-class _Tables:
+class _NftablesFirewall:
     """A `Firewall` that uses an nftables table, with one set of addresses per IP version."""
 
     def __init__(self, run: str, ports: Sequence[int]) -> None:
@@ -107,7 +107,7 @@ class _Tables:
             raise OSError(f"nftables refuses: {error}") from error
 
     @staticmethod
-    def runs() -> list[str]:
+    def list_runs() -> list[str]:
         try:
             return re.findall(rf"^table inet {_NAME}(\w+)$", Nftables().run("list tables"), re.MULTILINE)
         except (OSError, NftablesError):
@@ -121,7 +121,7 @@ class _Tables:
             pass  # there is none
 
 
-class _Chains:
+class _IptablesFirewall:
     """A `Firewall` that uses iptables chains."""
 
     def __init__(self, run: str, ports: Sequence[int]) -> None:
@@ -143,7 +143,7 @@ class _Chains:
             chain.write([("0.0.0.0", drop), ("::", drop)] if silent else [])
 
     @staticmethod
-    def runs() -> list[str]:
+    def list_runs() -> list[str]:
         found = []
         for program in filter(shutil.which, ("iptables-save", "ip6tables-save")):
             done = subprocess.run([program, "-t", "raw"], capture_output=True, text=True, check=False)

@@ -25,7 +25,7 @@ from splitbrain.harness.worlds.ssh.host import Host
 from splitbrain.harness.worlds.ssh.host_files import check_count, quote, read_text
 from splitbrain.harness.worlds.ssh.inventory_hosts import Candidate, InventoryHosts
 
-__all__ = ["Host", "HostList", "library", "load", "read"]
+__all__ = ["Host", "HostList", "import_paramiko", "load", "read"]
 
 _FILE_SUFFIXES = (".ini", ".yml", ".yaml", ".json", ".toml", ".conf", ".cfg", ".txt")
 _SSH_OR_SECTION = re.compile(
@@ -48,7 +48,7 @@ class HostList:
     """One line for each host that was left out and each setting that was ignored."""
 
 
-def library() -> Any:
+def import_paramiko() -> Any:
     """Import paramiko. Raises SetupError if it is not installed."""
     try:
         import paramiko
@@ -99,7 +99,7 @@ class _Reader:
             raise SetupError(": ".join([self._where, "there are no hosts in it", *self._notes[-1:]]))
         first: dict[object, Host] = {}
         for host in hosts:
-            if (other := first.setdefault(_machine(host), host)) is not host:
+            if (other := first.setdefault(_machine_key(host), host)) is not host:
                 self._notes.append(f"{host.name} has the address of {other.name}: a run needs two machines")
         return HostList(tuple(hosts), tuple(dict.fromkeys(self._notes)))
 
@@ -117,7 +117,7 @@ class _Reader:
         if text is not None and found and not found[0].endswith("[") and not text.startswith("#!"):
             return self._read_ssh_config(path, text, selection)
         inventory = InventoryHosts(path, text, self._notes)
-        groups = inventory.labels()
+        groups = inventory.groups_by_host()
         names = self._select(groups, selection)
         for name in groups:
             if any(map(_BASTION_GROUP.fullmatch, groups[name])):
@@ -146,7 +146,7 @@ class _Reader:
         hosts: list[Host] = []
         first: dict[object, Host] = {}
         for host in self._resolve([candidates[name] for name in names], selection):
-            keys = [(line.where, _machine(host)) for line in declared[host.name]]
+            keys = [(line.where, _machine_key(host)) for line in declared[host.name]]
             other = next((first[key] for key in keys if key in first), None)
             if host.user == "git" and host.name not in selection:
                 self._notes.append(f"{host.name} is not a node: its user is git, so it serves repositories")
@@ -259,6 +259,6 @@ def _is_in_other_network(host: Host, bastion: Host) -> bool:
     return not shares_route and any(address in network for network in _PRIVATE_NETWORKS)
 
 
-def _machine(host: Host) -> object:
+def _machine_key(host: Host) -> object:
     """Return a key that is equal for two names of one machine."""
-    return host.hostname, host.port, host.command, host.jump and _machine(host.jump)
+    return host.hostname, host.port, host.command, host.jump and _machine_key(host.jump)

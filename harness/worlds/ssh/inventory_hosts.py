@@ -60,7 +60,7 @@ class InventoryHosts:
         self._load = functools.cache(self._load_variables)
         self._note_ignored_settings(path)
 
-    def labels(self) -> dict[str, set[str]]:
+    def groups_by_host(self) -> dict[str, set[str]]:
         """Return each host's name, with the groups that contain it."""
         return {name: self._inventory.groups_of(name) for name in self._inventory.hosts}
 

@@ -21,7 +21,7 @@ class Chain:
         self._name, self._table, self._ports = name, table, sorted(ports)
         self._rules: Sequence[tuple[str, str]] = []
         self._programs = ["iptables"]
-        if _works("ip6tables", table):  # the kernel may have no IPv6
+        if _is_usable("ip6tables", table):  # the kernel may have no IPv6
             self._programs.append("ip6tables")
         self.write([])
         for program in self._programs:
@@ -52,16 +52,16 @@ class Chain:
 def remove(name: str, table: str, hook: str) -> None:
     """Remove a chain and the rule that jumps to it, if they exist."""
     for program in filter(shutil.which, ("iptables", "ip6tables")):
-        if _does(program, table, "-F", name):
-            _does(program, table, "-D", hook, "-j", name)
-            _does(program, table, "-X", name)
+        if _try_command(program, table, "-F", name):
+            _try_command(program, table, "-D", hook, "-j", name)
+            _try_command(program, table, "-X", name)
 
 
-def _works(program: str, table: str) -> bool:
-    return shutil.which(f"{program}-restore") is not None and _does(program, table, "-S")
+def _is_usable(program: str, table: str) -> bool:
+    return shutil.which(f"{program}-restore") is not None and _try_command(program, table, "-S")
 
 
-def _does(program: str, table: str, *words: str) -> bool:
+def _try_command(program: str, table: str, *words: str) -> bool:
     done = subprocess.run([program, "-w", "-t", table, *words], capture_output=True, check=False)
     return done.returncode == 0
 

@@ -16,28 +16,28 @@ import msgspec
 
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.ssh import program, upload
-from splitbrain.harness.worlds.ssh.connection import Lost, Remote
-from splitbrain.harness.worlds.ssh.hosts import Host, library
-from splitbrain.harness.worlds.ssh.program import Order
+from splitbrain.harness.worlds.ssh.connection import ConnectionLost, Remote
+from splitbrain.harness.worlds.ssh.hosts import Host, import_paramiko
+from splitbrain.harness.worlds.ssh.program import LaunchPlan
 
 
-def _notebook() -> Path:
+def _records_directory() -> Path:
     """Return the directory of known hosts. It has one file per host, because several runs may write at
     once."""
     return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local/state", "splitbrain/hosts")
 
 
-def _page(host: Host) -> Path:
-    return _notebook() / f"{quote(f'{host.user}@{host.hostname}:{host.port}', safe='@:')}.json"
+def _record_path(host: Host) -> Path:
+    return _records_directory() / f"{quote(f'{host.user}@{host.hostname}:{host.port}', safe='@:')}.json"
 
 
 def remember(host: Host) -> None:
     """Record a host. Call this after it has responded, and before changing anything on it. Raises OSError."""
-    page = _page(host)
-    page.parent.mkdir(parents=True, exist_ok=True)
-    new = page.with_name(f".{page.name}.{os.getpid()}")
+    record = _record_path(host)
+    record.parent.mkdir(parents=True, exist_ok=True)
+    new = record.with_name(f".{record.name}.{os.getpid()}")
     new.write_bytes(msgspec.json.format(msgspec.json.encode(host)) + b"\n")
-    new.replace(page)
+    new.replace(record)
 
 
 def clean(chosen: Sequence[Host] | None, tell: Callable[[str], None]) -> Iterator[str]:
@@ -47,29 +47,29 @@ def clean(chosen: Sequence[Host] | None, tell: Callable[[str], None]) -> Iterato
     Raises SetupError at the end if any host was unreachable.
     """
     failures = []
-    pages = sorted(_notebook().glob("*.json")) if chosen is None else map(_page, chosen)
-    for number, page in enumerate(pages):
+    records = sorted(_records_directory().glob("*.json")) if chosen is None else map(_record_path, chosen)
+    for number, record in enumerate(records):
         try:
-            host = msgspec.json.decode(page.read_bytes(), type=Host) if chosen is None else chosen[number]
+            host = msgspec.json.decode(record.read_bytes(), type=Host) if chosen is None else chosen[number]
         except (OSError, msgspec.DecodeError) as error:
-            failures.append(f"{page} cannot be read: {error}")
+            failures.append(f"{record} cannot be read: {error}")
             continue
-        library()
+        import_paramiko()
         remote = Remote(host.name, host)
         tell(f"looking at {host.name} ({host.user}@{host.hostname}:{host.port})")
         try:
-            for removed in program.begin(remote, _sweep, lambda line: None).hear():
+            for removed in program.start(remote, _plan_sweep, lambda line: None).read_json():
                 yield f"{removed} of {host.name}"
-            page.unlink(missing_ok=True)
-        except (SetupError, Lost) as error:
+            record.unlink(missing_ok=True)
+        except (SetupError, ConnectionLost) as error:
             failures.append(str(error) if isinstance(error, SetupError) else f"{remote}: {error}")
         finally:
             remote.close()
     if failures:
         raise SetupError(
-            f"{'; '.join(failures)} (of a host that is no more: remove its file in {_notebook()})"
+            f"{'; '.join(failures)} (of a host that is no more: remove its file in {_records_directory()})"
         )
 
 
-def _sweep(there: Mapping[str, Any]) -> Order:
-    return Order([upload.harness()], "splitbrain.harness.worlds.ssh.sweep")
+def _plan_sweep(there: Mapping[str, Any]) -> LaunchPlan:
+    return LaunchPlan([upload.harness_directory()], "splitbrain.harness.worlds.ssh.sweep")

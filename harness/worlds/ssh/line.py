@@ -13,45 +13,45 @@ from typing import Any
 
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.ssh import watchdog
-from splitbrain.harness.worlds.ssh.connection import Lost, Remote, close, send
-from splitbrain.harness.worlds.ssh.program import Program
-from splitbrain.harness.worlds.ssh.resumable_stream import Lasting
+from splitbrain.harness.worlds.ssh.connection import ConnectionLost, Remote, close, send
+from splitbrain.harness.worlds.ssh.program import RemoteProgram
+from splitbrain.harness.worlds.ssh.resumable_stream import ResumableStream
 
 _CHUNK_BYTES = 1 << 16
 _AGAIN_SECONDS = 0.2
 
 
-class Over(Exception):
+class RunEnded(Exception):
     """An error raised when the run has already ended on the host. The message says why."""
 
 
-class Line:
+class WatchdogStream:
     """A `framing.Stream` to a host's watchdog that reconnects when its SSH connection is lost."""
 
     def __init__(
         self,
         remote: Remote,
-        program: Program,
-        again: Callable[[], Program],
+        program: RemoteProgram,
+        open_relay: Callable[[], RemoteProgram],
         note: Callable[[str], None],
     ) -> None:
-        """`program` is the first relay to the watchdog. `again` opens a new one, or raises Over.
+        """`program` is the first relay to the watchdog. `open_relay` opens a new one, or raises Over.
 
         `note` receives messages about connection problems.
         """
         self._remote = remote
-        self._again = again
+        self._open_relay = open_relay
         self._note = note
         self._lock = threading.RLock()
-        self._line = Lasting()
+        self._stream = ResumableStream()
         self._channel: Any = None
-        self._heard = self._signed = 0.0
+        self._received_at = self._heartbeat_at = 0.0
         """The local times at which data was last received, and at which a heartbeat was last sent."""
         self._received = b""
         self._closing = self._lost = False
         self.why = ""
         """The reason why the stream ended, if it is known."""
-        self._take_up(program)
+        self._attach(program)
 
     def read(self, count: int) -> bytes:
         while len(self._received) < count:
@@ -61,16 +61,16 @@ class Line:
 
     def write(self, data: bytes) -> None:
         with self._lock:
-            self._line.send(data)
-            self._speak()
+            self._stream.send(data)
+            self._flush()
 
     def close(self) -> None:
         """Send EOF to the init, which makes it exit. Idempotent."""
         with self._lock:
             if not self._closing:
                 self._closing = True
-                self._line.end()
-                self._speak()
+                self._stream.end()
+                self._flush()
 
     def end(self) -> None:
         """Close the stream, and wait until the watchdog has cleaned up the host."""
@@ -84,30 +84,30 @@ class Line:
     def _receive(self) -> bytes:
         """Block until new data arrives, reconnecting if necessary. Raises EOFError once the stream has
         ended."""
-        while self._line.ended is None and not self._lost:
-            data = self._hear()
+        while self._stream.ended is None and not self._lost:
+            data = self._read_channel()
             with self._lock:
-                heard = self._line.hear(data) if data else b""
-                if time.monotonic() - self._signed > watchdog.SIGN_SECONDS:
-                    self._signed = time.monotonic()
-                    self._line.give_sign()
-                self._speak()
-            if heard:
-                return heard
-            if time.monotonic() - self._heard > watchdog.SILENT_SECONDS:
+                payload = self._stream.receive(data) if data else b""
+                if time.monotonic() - self._heartbeat_at > watchdog.HEARTBEAT_SECONDS:
+                    self._heartbeat_at = time.monotonic()
+                    self._stream.send_heartbeat()
+                self._flush()
+            if payload:
+                return payload
+            if time.monotonic() - self._received_at > watchdog.SILENT_SECONDS:
                 self._remote.drop()  # the dead connection would be reused otherwise
                 data = b""
             if data == b"":
                 self._reconnect()
-        if self._line.ended:
-            self._tell(self._line.ended)
+        if self._stream.ended:
+            self._report_end(self._stream.ended)
         raise EOFError
 
-    def _tell(self, what: str) -> None:
+    def _report_end(self, what: str) -> None:
         self.why = what
         self._note(f"{self._remote}: {what}")
 
-    def _hear(self) -> bytes | None:
+    def _read_channel(self) -> bytes | None:
         """Read from the SSH channel. Return b"" if it has closed, and None on a timeout."""
         try:
             data: bytes = self._channel.recv(_CHUNK_BYTES)
@@ -115,11 +115,11 @@ class Line:
             return None
         except OSError:
             return b""
-        self._heard = time.monotonic()
+        self._received_at = time.monotonic()
         return data
 
-    def _speak(self) -> None:
-        data = self._line.take()
+    def _flush(self) -> None:
+        data = self._stream.take_output()
         if data:
             try:
                 send(self._channel, data)
@@ -136,13 +136,13 @@ class Line:
         began = time.monotonic()
         while True:
             try:
-                self._take_up(self._again())
-            except (Lost, SetupError, Over) as error:
+                self._attach(self._open_relay())
+            except (ConnectionLost, SetupError, RunEnded) as error:
                 gone = self._closing or time.monotonic() - began > watchdog.GONE_SECONDS
-                if gone or isinstance(error, Over):
+                if gone or isinstance(error, RunEnded):
                     self._lost = True
                     why = str(error).removeprefix(f"{self._remote}: ")
-                    self._tell(f"the connection was lost: {why}")
+                    self._report_end(f"the connection was lost: {why}")
                     return
             else:
                 self._note(f"{self._remote}: the connection was lost, and is there again")
@@ -150,11 +150,11 @@ class Line:
             self._remote.drop()
             time.sleep(_AGAIN_SECONDS)
 
-    def _take_up(self, program: Program) -> None:
+    def _attach(self, program: RemoteProgram) -> None:
         with self._lock:
             self._channel = program.channel
-            self._channel.settimeout(watchdog.SIGN_SECONDS)
-            self._heard = time.monotonic()
-            self._line.connect()
-            self._received += self._line.hear(program.rest())
-            self._speak()
+            self._channel.settimeout(watchdog.HEARTBEAT_SECONDS)
+            self._received_at = time.monotonic()
+            self._stream.connect()
+            self._received += self._stream.receive(program.take_buffered())
+            self._flush()

@@ -19,7 +19,7 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 from splitbrain.harness.worlds import linux
-from splitbrain.harness.worlds.links.packet_fate import Passage, damaged
+from splitbrain.harness.worlds.links.packet_fate import LinkModel, flip_bit
 from splitbrain.harness.worlds.shapes import Shape
 from splitbrain.harness.worlds.ssh import iptables
 
@@ -45,7 +45,7 @@ _PACKET_HEADER, _VERDICT_HEADER, _PAYLOAD = 1, 2, 10
 _DROP, _ACCEPT = 0, 1
 
 
-class _Held(NamedTuple):
+class _HeldPacket(NamedTuple):
     """The scheduled release of a held packet, or the sending of its duplicate."""
 
     due: float
@@ -68,10 +68,10 @@ class Queues:
         unavailable."""
         self._shapes: dict[int, Shape] = {}
         """The shape of each queue, by queue number."""
-        self._passages: dict[tuple[int, bytes], Passage] = {}
+        self._models: dict[tuple[int, bytes], LinkModel] = {}
         """The model of each link, by queue number and destination address."""
-        self._kernel = _bound()
-        self._waiting: list[_Held] = []
+        self._kernel = _bind_queues()
+        self._waiting: list[_HeldPacket] = []
         self._numbers = itertools.count()
         self._chain = iptables.Chain(*_PLACE, ports)
         self._thread = threading.Thread(target=self._serve, daemon=True)
@@ -84,26 +84,26 @@ class Queues:
         rules = []
         for queue, (shape, receivers) in zip(_QUEUES, shapes, strict=False):
             self._shapes[queue] = Shape(**shape)
-            spoken = f"-p {shape['protocol']} " if shape["protocol"] else ""
-            hold = f"{spoken}-m mark ! --mark {_COPY} -j NFQUEUE --queue-num {queue} --queue-bypass"
+            protocol = f"-p {shape['protocol']} " if shape["protocol"] else ""
+            hold = f"{protocol}-m mark ! --mark {_COPY} -j NFQUEUE --queue-num {queue} --queue-bypass"
             rules += [(one, f"-d {one} {hold}") for addresses in receivers for one in addresses]
         self._chain.write(rules)
         if not self._thread.is_alive():
             raise OSError("what held packets has ended: links were ordinary meanwhile")
 
     def _serve(self) -> None:
-        linux.wake_in_time()
+        linux.minimize_timer_slack()
         with self._kernel:
             while True:
                 left = max(0.0, self._waiting[0].due - time.monotonic()) if self._waiting else None
                 ready, _, _ = select.select([self._kernel], [], [], left)
                 if ready:
-                    self._hear(self._kernel.recv(_MESSAGE_BYTES_MAX))
+                    self._handle_packet(self._kernel.recv(_MESSAGE_BYTES_MAX))
                 while self._waiting and self._waiting[0].due <= time.monotonic():
                     self._release(heapq.heappop(self._waiting))
 
-    def _hear(self, message: bytes) -> None:
-        kind, attributes = _parsed(message)
+    def _handle_packet(self, message: bytes) -> None:
+        kind, attributes = _parse_message(message)
         if kind != _PACKET:
             return
         queue = int.from_bytes(message[18:20])
@@ -111,47 +111,47 @@ class Queues:
         content = attributes[_PAYLOAD]
         six = content[0] >> 4 == 6
         link, shape = (queue, content[24:40] if six else content[16:20]), self._shapes[queue]
-        if (passage := self._passages.get(link)) is None or passage.shape != shape:
-            passage = self._passages[link] = Passage(shape)
-        arrivals = passage.arrivals(len(content), time.monotonic())
+        if (model := self._models.get(link)) is None or model.shape != shape:
+            model = self._models[link] = LinkModel(shape)
+        arrivals = model.draw_arrivals(len(content), time.monotonic())
         wrong = None
         if arrivals and arrivals[0].damaged:
-            wrong = damaged(content, 40 if six else 4 * (content[0] & 0xF))
+            wrong = flip_bit(content, 40 if six else 4 * (content[0] & 0xF))
             arrivals = arrivals if wrong else []
         if not arrivals:
-            self._judge(queue, packet, _DROP)
+            self._send_verdict(queue, packet, _DROP)
         for i, (due, _) in enumerate(arrivals):
-            held = _Held(due, next(self._numbers), queue, packet, wrong, content if i else None)
+            held = _HeldPacket(due, next(self._numbers), queue, packet, wrong, content if i else None)
             heapq.heappush(self._waiting, held)
 
-    def _release(self, held: _Held) -> None:
+    def _release(self, held: _HeldPacket) -> None:
         if held.copy is None:
-            self._judge(held.queue, held.packet, _ACCEPT, held.wrong)
+            self._send_verdict(held.queue, held.packet, _ACCEPT, held.wrong)
         else:
             with suppress(OSError):  # the route is gone
                 _send(held.copy)
 
-    def _judge(self, queue: int, packet: int, verdict: int, content: bytes | None = None) -> None:
+    def _send_verdict(self, queue: int, packet: int, verdict: int, content: bytes | None = None) -> None:
         """Send the kernel the verdict on a packet. `content`, if given, replaces the packet's bytes."""
-        said = {_VERDICT_HEADER: struct.pack("!II", verdict, packet)}
+        attributes = {_VERDICT_HEADER: struct.pack("!II", verdict, packet)}
         if content is not None:
-            said[_PAYLOAD] = content
+            attributes[_PAYLOAD] = content
         with suppress(OSError):  # the packet's interface is gone
-            self._kernel.send(_message(_VERDICT, queue, said))
+            self._kernel.send(_encode_message(_VERDICT, queue, attributes))
 
 
-def missing() -> str | None:
+def why_unavailable() -> str | None:
     """Return why netfilter queues are unavailable, or None. Call this only in a private network namespace."""
     try:
         chain = iptables.Chain(*_PLACE, [22])
         chain.write([("192.0.2.1", f"-d 192.0.2.1 -j NFQUEUE --queue-num {_QUEUES[0]} --queue-bypass")])
-        _bound().close()
+        _bind_queues().close()
     except OSError as error:
         return str(error)
     return None
 
 
-def take_down() -> None:
+def remove_rules() -> None:
     """Remove the rules that queue packets, if there are any."""
     iptables.remove(*_PLACE)
 
@@ -165,7 +165,7 @@ def _send(packet: bytes) -> None:
         sock.sendto(packet, (socket.inet_ntop(family, address), 0))
 
 
-def _bound() -> socket.socket:
+def _bind_queues() -> socket.socket:
     """Return a netlink socket that is bound to all of `_QUEUES`. Raises OSError."""
     kernel = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
     kernel.bind((0, 0))
@@ -179,7 +179,7 @@ def _bound() -> socket.socket:
                 _LENGTH_MAX: struct.pack("!I", _PACKETS_MAX),
             },
         ):
-            kernel.send(_message(_CONFIGURE, queue, settings, _ACKNOWLEDGE))
+            kernel.send(_encode_message(_CONFIGURE, queue, settings, _ACKNOWLEDGE))
             answer = kernel.recv(_MESSAGE_BYTES_MAX)
             if code := -struct.unpack_from("=i", answer, 16)[0]:
                 kernel.close()
@@ -187,14 +187,14 @@ def _bound() -> socket.socket:
     return kernel
 
 
-def _message(kind: int, queue: int, attributes: Mapping[int, bytes], flags: int = 0) -> bytes:
+def _encode_message(kind: int, queue: int, attributes: Mapping[int, bytes], flags: int = 0) -> bytes:
     body = struct.pack("!BBH", socket.AF_UNSPEC, 0, queue)
     for name, value in attributes.items():
         body += struct.pack("=HH", 4 + len(value), name) + value + bytes(-len(value) % 4)
     return struct.pack("=IHHII", 16 + len(body), kind, _REQUEST | flags, 0, 0) + body
 
 
-def _parsed(message: bytes) -> tuple[int, dict[int, bytes]]:
+def _parse_message(message: bytes) -> tuple[int, dict[int, bytes]]:
     """Return the type and the attributes of a netlink message."""
     length, kind = struct.unpack_from("=IH", message)
     attributes, at = {}, 20

@@ -9,7 +9,7 @@ that the system has started, and nothing else on the host. It adds these request
     {"op": "knock", "doors": [[address, port], ...]}               fails with the unreachable addresses
     {"op": "write", "path": path, "data": base64, "more": bool}    write a file, or append a chunk to it
 
-With disk faults enabled, it also handles the requests of `power.Machine`.
+With disk faults enabled, it also handles the requests of `power.PowerAndDisk`.
 """
 
 from __future__ import annotations
@@ -27,16 +27,16 @@ from typing import Any, NoReturn
 
 from splitbrain.harness.worlds import linux
 from splitbrain.harness.worlds.node import framing, init
-from splitbrain.harness.worlds.node.power import Machine
+from splitbrain.harness.worlds.node.power import PowerAndDisk
 from splitbrain.harness.worlds.ssh import firewall, own_clock, shaping
 
 _SIOCGIFCONF = 0x8912
 _INTERFACE_BYTES = 40
-_KNOCK_SECONDS = 2.0
+_CONNECT_SECONDS = 2.0
 _LOOPBACK, _LINK_LOCAL = ("127.", "::1"), "fe80"
 
 
-def live(run: str, home: str, ports: list[int], disk: bool) -> NoReturn:
+def run_init(run: str, home: str, ports: list[int], disk: bool) -> NoReturn:
     """Run the init until the harness disconnects, then heal the host and exit.
 
     `ports` are SSH's, and are exempt from faults. `disk` enables disk and power faults.
@@ -45,34 +45,34 @@ def live(run: str, home: str, ports: list[int], disk: bool) -> NoReturn:
     linux.mount("none", "/", None, linux.MS_REC | linux.MS_PRIVATE)
     linux.mount("proc", "/proc", "proc")
     os.chdir(home)
-    damage = _Damage(run, ports, disk)
-    framing.serve(None, lambda control: init.serve(control, init.spawn_by_root, damage))
+    faults = _HostFaults(run, ports, disk)
+    framing.serve(None, lambda control: init.serve(control, init.spawn_as_with_root, faults))
     sys.exit("the node's init does not return")
 
 
 def heal(run: str) -> None:
     """Remove the run's cuts and shapes from the host, and restore its clock. Safe to repeat."""
-    firewall.take_down(run)
-    shaping.take_down()
-    own_clock.put_right()
+    firewall.remove(run)
+    shaping.remove_all()
+    own_clock.restore()
 
 
-class _Damage:
-    """The handler of the `ssh` world's fault requests. Implements `node.init.Damage`."""
+class _HostFaults:
+    """The handler of the `ssh` world's fault requests. Implements `node.init.FaultHandler`."""
 
     def __init__(self, run: str, ports: list[int], disk: bool) -> None:
         self._run = run
         self._ports = ports
-        self._firewall = firewall.put_up(run, ports)
+        self._firewall = firewall.install(run, ports)
         self._shaper: shaping.Shaper | None = None
         self.has_disk = disk
-        self._machine = Machine("data", self._firewall.silence) if disk else None
+        self._machine = PowerAndDisk("data", self._firewall.silence) if disk else None
 
     @property
     def has_no_power(self) -> bool:
         return self._machine is not None and self._machine.has_no_power
 
-    def inflict(self, request: dict[str, Any]) -> object:
+    def handle_request(self, request: dict[str, Any]) -> object:
         match request["op"]:
             case "cut":
                 self._firewall.drop(request["from"])
@@ -81,14 +81,14 @@ class _Damage:
                     self._shaper = shaping.Shaper(self._ports)
                 self._shaper.shape(request["shapes"])
             case "date":
-                own_clock.set_off(request["offset"])
+                own_clock.set_offset(request["offset"])
             case "knock":
-                if closed := _closed(request["doors"]):
+                if closed := _find_unreachable(request["doors"]):
                     raise init.Refused(" ".join(closed))
             case "write":
                 _write(Path(request["path"]), base64.b64decode(request["data"]), request["more"])
             case _ if self._machine is not None:
-                return self._machine.inflict(request)
+                return self._machine.handle_request(request)
             case op:
                 raise init.Refused(f"unknown request {op!r}")
         return None
@@ -97,18 +97,18 @@ class _Damage:
         heal(self._run)
 
 
-def _closed(doors: list[tuple[str, int]]) -> list[str]:
+def _find_unreachable(endpoints: list[tuple[str, int]]) -> list[str]:
     """Try to connect to each (address, port), and return the addresses that are unreachable."""
 
-    def knock(door: tuple[str, int]) -> str | None:
+    def try_connect(endpoint: tuple[str, int]) -> str | None:
         try:
-            socket.create_connection((door[0], door[1]), timeout=_KNOCK_SECONDS).close()
+            socket.create_connection((endpoint[0], endpoint[1]), timeout=_CONNECT_SECONDS).close()
         except OSError:
-            return door[0]
+            return endpoint[0]
         return None
 
-    with ThreadPoolExecutor(len(doors) or 1) as threads:
-        return [address for address in threads.map(knock, doors) if address is not None]
+    with ThreadPoolExecutor(len(endpoints) or 1) as threads:
+        return [address for address in threads.map(try_connect, endpoints) if address is not None]
 
 
 def _write(path: Path, data: bytes, more: bool) -> None:
@@ -117,7 +117,7 @@ def _write(path: Path, data: bytes, more: bool) -> None:
         file.write(data)
 
 
-def addresses() -> list[str]:
+def list_addresses() -> list[str]:
     """Return this host's IPv4 and IPv6 addresses, except loopback and IPv6 link-local ones."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
         room = bytearray(_INTERFACE_BYTES * 1024)

@@ -20,7 +20,7 @@ _FIRST = {"uts": 0xEFFFFFFE, "pid": 0xEFFFFFFC}
 _CAP_SYS_TIME = 25
 
 
-def missing() -> str | None:
+def why_unavailable() -> str | None:
     """Return why the host's clock cannot be set, with the remedy, or None if it can."""
     if any(os.stat(f"/proc/self/ns/{kind}").st_ino != number for kind, number in _FIRST.items()):
         return "this is a container, and its clock is that of the machine below it: leave out --clocks"
@@ -34,20 +34,20 @@ def _boot_ns() -> int:
     return time.time_ns() - time.clock_gettime_ns(time.CLOCK_BOOTTIME)
 
 
-def set_off(seconds: float) -> None:
+def set_offset(seconds: float) -> None:
     """Set the host's clock to the true time plus `seconds`. Raises OSError."""
     if not _NOTE.exists():
         _NOTE.write_text(str(_boot_ns()))
-    _set(round(seconds * 1e9))
+    _set_clock(round(seconds * 1e9))
 
 
-def put_right() -> None:
+def restore() -> None:
     """Restore the true time, if the clock was changed."""
     with suppress(FileNotFoundError):
-        _set(0)
+        _set_clock(0)
         _NOTE.unlink()
 
 
-def _set(off_ns: int) -> None:
+def _set_clock(off_ns: int) -> None:
     now_ns = int(_NOTE.read_text()) + time.clock_gettime_ns(time.CLOCK_BOOTTIME)
     time.clock_settime_ns(time.CLOCK_REALTIME, now_ns + off_ns)

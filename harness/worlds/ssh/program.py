@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Any, NoReturn, TypeVar
 
 from splitbrain.harness.worlds.ssh import boot, watchdog
-from splitbrain.harness.worlds.ssh.connection import CONNECT_SECONDS, Lost, Remote, close, send
+from splitbrain.harness.worlds.ssh.connection import CONNECT_SECONDS, ConnectionLost, Remote, close, send
 from splitbrain.harness.worlds.ssh.hosts import Host
-from splitbrain.harness.worlds.ssh.upload import Folder
+from splitbrain.harness.worlds.ssh.upload import Directory
 
 _Result = TypeVar("_Result")
 
@@ -27,26 +27,26 @@ ANSWER_SECONDS = 60.0
 _AGAIN_SECONDS = 0.2
 _CHUNK_BYTES = 1 << 16
 _READ_BOOT = 'exec(eval(open(0, "rb", 0, closefd=False).readline()))'
-_TOLD_BYTES = 1_000_000
+_REPORTED_BYTES = 1_000_000
 """The size above which an upload is reported to the user, because it may take a while."""
 
 
 @dataclass(frozen=True)
-class Order:
+class LaunchPlan:
     """The directories to upload to a host, and the module to run there."""
 
-    folders: Sequence[Folder]
+    folders: Sequence[Directory]
     main: str | None = None
     """The module, in the first directory, whose `main` function is run. None only uploads."""
     arguments: Any = None
     """The argument for `main`. It must be serializable as JSON."""
 
 
-class Program:
+class RemoteProgram:
     """A remote process on an SSH channel. It speaks JSON lines at first, and then its own protocol."""
 
-    def __init__(self, remote: Remote, patience: float | None = None) -> None:
-        """Start Python on the host, ready for `boot`. `patience` is the response timeout. Raises Lost or
+    def __init__(self, remote: Remote, timeout: float | None = None) -> None:
+        """Start Python on the host, ready for `boot`. `timeout` is the response timeout. Raises Lost or
         SetupError."""
         import paramiko
 
@@ -54,40 +54,42 @@ class Program:
         self._unread = b""
         try:
             self.channel = remote.transport().open_session(timeout=CONNECT_SECONDS)
-            self.channel.settimeout(patience or ANSWER_SECONDS)
-            self.channel.exec_command(_command(remote.host))
+            self.channel.settimeout(timeout or ANSWER_SECONDS)
+            self.channel.exec_command(_boot_command(remote.host))
         except (paramiko.SSHException, OSError, EOFError) as error:
-            raise Lost(f"no command can be run there: {str(error) or 'the connection was lost'}") from error
+            raise ConnectionLost(
+                f"no command can be run there: {str(error) or 'the connection was lost'}"
+            ) from error
 
-    def say(self, message: object) -> None:
+    def send_json(self, message: object) -> None:
         self.write(json.dumps(message).encode() + b"\n")
 
     def write(self, data: bytes) -> None:
         try:
             send(self.channel, data)
         except OSError:
-            self._ended()
+            self._raise_failure()
 
-    def hear(self) -> Any:
+    def read_json(self) -> Any:
         """Read one line, and decode it as JSON."""
-        return json.loads(self._line())
+        return json.loads(self._read_line())
 
-    def hear_first(self) -> Any:
+    def read_greeting(self) -> Any:
         """Read and decode `boot`'s first line, skipping any output of a login shell."""
         mark = boot.MARK.encode()
-        while not (line := self._line()).startswith(mark):
+        while not (line := self._read_line()).startswith(mark):
             pass
         return json.loads(line.removeprefix(mark))
 
-    def _line(self) -> bytes:
+    def _read_line(self) -> bytes:
         """Read one line. Raises Lost, or SetupError with the program's error message if it has exited."""
         while b"\n" not in self._unread:
             try:
                 data = self.channel.recv(_CHUNK_BYTES)
             except TimeoutError as error:
-                raise Lost(f"it has not answered for {self.channel.gettimeout():g} s") from error
+                raise ConnectionLost(f"it has not answered for {self.channel.gettimeout():g} s") from error
             if not data:
-                self._ended()
+                self._raise_failure()
             self._unread += data
         line, _, self._unread = self._unread.partition(b"\n")
         return line
@@ -98,9 +100,9 @@ class Program:
             while self.channel.recv(_CHUNK_BYTES):
                 pass
         except TimeoutError as error:
-            raise Lost(f"it has not answered for {self.channel.gettimeout():g} s") from error
+            raise ConnectionLost(f"it has not answered for {self.channel.gettimeout():g} s") from error
         if self.channel.recv_exit_status() != 0:
-            self._ended()
+            self._raise_failure()
         close(self.channel)
 
     def read(self, count: int) -> bytes:
@@ -113,42 +115,42 @@ class Program:
         data, self._unread = self._unread[:count], self._unread[count:]
         return data
 
-    def rest(self) -> bytes:
+    def take_buffered(self) -> bytes:
         """Return and clear the bytes that were received after the last line."""
         rest, self._unread = self._unread, b""
         return rest
 
-    def _ended(self) -> NoReturn:
+    def _raise_failure(self) -> NoReturn:
         self.channel.settimeout(CONNECT_SECONDS)
-        said = b""
+        stderr = b""
         with suppress(TimeoutError):
             while data := self.channel.recv_stderr(_CHUNK_BYTES):
-                said += data
-        words = said.decode(errors="replace").strip().rpartition("\n")[2]
-        if not words:
-            raise Lost("the connection is lost")
-        self._remote.fail(_with_remedy(words, self._remote.host.user))
+                stderr += data
+        message = stderr.decode(errors="replace").strip().rpartition("\n")[2]
+        if not message:
+            raise ConnectionLost("the connection is lost")
+        self._remote.fail(_add_remedy(message, self._remote.host.user))
 
 
-def begin(
+def start(
     remote: Remote,
-    plan: Callable[[Mapping[str, Any]], Order],
-    tell: Callable[[str], None],
-    patience: float | None = None,
-) -> Program:
+    plan: Callable[[Mapping[str, Any]], LaunchPlan],
+    report: Callable[[str], None],
+    timeout: float | None = None,
+) -> RemoteProgram:
     """Start a program on the host. `plan` gets `boot`'s description of the host, and returns what to run."""
-    program = Program(remote, patience)
+    program = RemoteProgram(remote, timeout)
     try:
         program.write(repr(Path(boot.__file__).read_text()).encode() + b"\n")
-        order = plan(program.hear_first())
-        names = [folder.name for folder in order.folders]
-        program.say({"folders": names, "main": order.main, "arguments": order.arguments})
-        missing = program.hear()
-        for folder in order.folders:
-            if folder.name in missing:
-                data = folder.packed()
-                if len(data) > _TOLD_BYTES:
-                    tell(f"{remote}: {len(data) / 1e6:.1f} MB go there: {folder.name}")
+        order = plan(program.read_greeting())
+        names = [directory.name for directory in order.folders]
+        program.send_json({"folders": names, "main": order.main, "arguments": order.arguments})
+        missing = program.read_json()
+        for directory in order.folders:
+            if directory.name in missing:
+                data = directory.archive()
+                if len(data) > _REPORTED_BYTES:
+                    report(f"{remote}: {len(data) / 1e6:.1f} MB go there: {directory.name}")
                 program.write(b"%d\n" % len(data) + data)
     except BaseException:
         close(program.channel)
@@ -156,37 +158,37 @@ def begin(
     return program
 
 
-def insist(remote: Remote, attempt: Callable[[], _Result]) -> _Result:
+def retry(remote: Remote, attempt: Callable[[], _Result]) -> _Result:
     """Call `attempt`, and retry it after a lost connection. Raises SetupError once the watchdog would give
     up."""
     deadline = time.monotonic() + watchdog.GONE_SECONDS
     while True:
         try:
             return attempt()
-        except Lost as error:
+        except ConnectionLost as error:
             if time.monotonic() > deadline:
                 remote.fail(str(error))
         time.sleep(_AGAIN_SECONDS)
 
 
-def _command(host: Host) -> str:
+def _boot_command(host: Host) -> str:
     """Return the shell command that reads `boot`'s source from one line of stdin, and runs it as root."""
     python = f"{shlex.quote(host.python)} -I -S -c '{_READ_BOOT}' splitbrain $SSH_CONNECTION"
     return f"sh -c {shlex.quote(f'test $(id -u) = 0 && exec {python}; exec sudo -n {python}')}"
 
 
-def _with_remedy(words: str, user: str) -> str:
+def _add_remedy(message: str, user: str) -> str:
     """Return a host's error message, with a remedy if the cause is a known one."""
-    if "have a tty" in words:
+    if "have a tty" in message:
         return (
-            f"its sudo wants a terminal ({words}): echo 'Defaults:{user} !requiretty' | "
+            f"its sudo wants a terminal ({message}): echo 'Defaults:{user} !requiretty' | "
             "sudo tee /etc/sudoers.d/splitbrain-tty"
         )
-    if "sudo" in words or "no root" in words:
+    if "sudo" in message or "no root" in message:
         return (
-            f"the user {user} may not become root without a password ({words}): "
+            f"the user {user} may not become root without a password ({message}): "
             f"echo '{user} ALL=(ALL) NOPASSWD: ALL' | sudo tee /etc/sudoers.d/splitbrain"
         )
-    if "not found" in words or "No such file" in words:
-        return f"it has no Python ({words}): install python3, or say python=PATH in a file for --hosts"
-    return words
+    if "not found" in message or "No such file" in message:
+        return f"it has no Python ({message}): install python3, or say python=PATH in a file for --hosts"
+    return message

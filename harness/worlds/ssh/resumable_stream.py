@@ -19,11 +19,11 @@ _END = (1 << 8 * LENGTH_BYTES) - 1
 _PIECE_BYTES_MAX = 1 << 16
 
 
-class Lasting:
+class ResumableStream:
     """One end of a resumable stream.
 
-    Pass outgoing data to `send`, and bytes from the connection to `hear`. Write the result of `take` to the
-    connection.
+    Pass outgoing data to `send`, and bytes from the connection to `receive`. Write the result of
+    `take_output` to the connection.
     """
 
     def __init__(self) -> None:
@@ -31,7 +31,7 @@ class Lasting:
         """The peer's reason for ending the stream, or None if it has not ended it."""
         self._received = 0
         """The number of stream bytes received. Like all counts here, it excludes framing."""
-        self._kept = bytearray()
+        self._unacknowledged = bytearray()
         """The data that was sent but is not yet acknowledged."""
         self._arrived = 0
         """The number of bytes that the peer has acknowledged."""
@@ -43,9 +43,9 @@ class Lasting:
         self._out = bytearray()
 
     @property
-    def waiting(self) -> int:
+    def unacknowledged_bytes(self) -> int:
         """The number of unacknowledged bytes."""
-        return len(self._kept)
+        return len(self._unacknowledged)
 
     def connect(self) -> None:
         """Reset the framing for a new connection, and queue the received count."""
@@ -54,47 +54,47 @@ class Lasting:
         self._out = bytearray(self._received.to_bytes(COUNT_BYTES, "big"))
 
     def send(self, data: bytes) -> None:
-        self._kept += data
+        self._unacknowledged += data
         if self._greeted:
-            self._say(data)
+            self._queue_data(data)
 
     def end(self, why: str = "") -> None:
         """End the stream in this direction, and tell the peer the reason."""
         self._why = why
         if self._greeted:
-            self._say_end()
+            self._queue_end()
 
-    def give_sign(self) -> None:
+    def send_heartbeat(self) -> None:
         """Queue a heartbeat, which also acknowledges the received bytes."""
         if self._greeted:
             self._out += (0).to_bytes(LENGTH_BYTES, "big") + self._received.to_bytes(COUNT_BYTES, "big")
 
-    def take(self) -> bytes:
+    def take_output(self) -> bytes:
         """Return and clear the bytes that must be written to the connection."""
         out, self._out = bytes(self._out), bytearray()
         return out
 
-    def hear(self, data: bytes) -> bytes:
+    def receive(self, data: bytes) -> bytes:
         """Process bytes from the connection, and return the new stream data in them."""
         self._unread += data
         if not self._greeted:
             if len(self._unread) < COUNT_BYTES:
                 return b""
-            self._resume(int.from_bytes(self._cut(COUNT_BYTES), "big"))
+            self._resume(int.from_bytes(self._consume(COUNT_BYTES), "big"))
         heard = b""
-        while (piece := self._next()) is not None:
+        while (piece := self._next_frame()) is not None:
             heard += piece
         self._received += len(heard)
         return heard
 
     def _resume(self, theirs: int) -> None:
         self._greeted = True
-        self._forget(theirs)
-        self._say(bytes(self._kept))
+        self._acknowledge(theirs)
+        self._queue_data(bytes(self._unacknowledged))
         if self._why is not None:
-            self._say_end()
+            self._queue_end()
 
-    def _next(self) -> bytes | None:
+    def _next_frame(self) -> bytes | None:
         """Consume the next frame and return its data, b"" for a control frame, or None if it is
         incomplete."""
         if len(self._unread) < LENGTH_BYTES:
@@ -107,29 +107,29 @@ class Lasting:
             whole = 2 * LENGTH_BYTES + int.from_bytes(self._unread[LENGTH_BYTES : 2 * LENGTH_BYTES], "big")
         if len(self._unread) < whole:
             return None
-        piece = self._cut(whole)[LENGTH_BYTES:]
+        piece = self._consume(whole)[LENGTH_BYTES:]
         if length == _END:
             self.ended = piece[LENGTH_BYTES:].decode(errors="replace")
             return b""
         if length == 0:
-            self._forget(int.from_bytes(piece, "big"))
+            self._acknowledge(int.from_bytes(piece, "big"))
             return b""
         return piece
 
-    def _cut(self, count: int) -> bytes:
+    def _consume(self, count: int) -> bytes:
         piece, self._unread = self._unread[:count], self._unread[count:]
         return piece
 
-    def _forget(self, arrived: int) -> None:
-        del self._kept[: arrived - self._arrived]
+    def _acknowledge(self, arrived: int) -> None:
+        del self._unacknowledged[: arrived - self._arrived]
         self._arrived = arrived
 
-    def _say(self, data: bytes) -> None:
+    def _queue_data(self, data: bytes) -> None:
         for start in range(0, len(data), _PIECE_BYTES_MAX):
             piece = data[start : start + _PIECE_BYTES_MAX]
             self._out += len(piece).to_bytes(LENGTH_BYTES, "big") + piece
 
-    def _say_end(self) -> None:
+    def _queue_end(self) -> None:
         assert self._why is not None
         why = self._why.encode()
         self._out += _END.to_bytes(LENGTH_BYTES, "big") + len(why).to_bytes(LENGTH_BYTES, "big") + why

@@ -19,16 +19,17 @@ from splitbrain.harness.worlds.links import netem
 from splitbrain.harness.worlds.shapes import PROTOCOLS, Protocol
 from splitbrain.harness.worlds.ssh import nfqueue
 
-WAYS = 2
-"""The number of shaping mechanisms. A host for which `lacking` returns this many reasons cannot shape."""
+MECHANISMS = 2
+"""The number of shaping mechanisms. A host for which `why_unavailable` returns this many reasons cannot
+shape."""
 
-_HANDLE = netem.handle_of("splitbrain")
+_HANDLE = netem.handle_for("splitbrain")
 
 Shapes = Sequence[tuple[Mapping[str, Any], Sequence[Sequence[str]]]]
 """The fields of each `worlds.Shape`, with the address list of each receiver that it applies to."""
 
 
-def lacking() -> Sequence[str]:
+def why_unavailable() -> Sequence[str]:
     """Return why netem is unavailable and, if so, why netfilter queues are. The list is empty if netem works.
 
     The test runs in a child process with a private network namespace.
@@ -36,17 +37,17 @@ def lacking() -> Sequence[str]:
     read, write = os.pipe()
     child = os.fork()
     if child == 0:
-        found: list[str | None] = ["nothing can be tried out"] * WAYS
+        found: list[str | None] = ["nothing can be tried out"] * MECHANISMS
         try:
             linux.unshare(linux.CLONE_NEWNET)
-            reasons = (missing() for missing in (netem.missing, nfqueue.missing))
+            reasons = (missing() for missing in (netem.why_unavailable, nfqueue.why_unavailable))
             found = list(takewhile(bool, reasons))
         finally:
             os.write(write, json.dumps(found).encode())
             os._exit(0)
     os.close(write)
-    with os.fdopen(read) as said:
-        answer: Sequence[str] = json.load(said)
+    with os.fdopen(read) as pipe:
+        answer: Sequence[str] = json.load(pipe)
     os.waitpid(child, 0)
     return answer
 
@@ -58,43 +59,43 @@ class Shaper:
     def __init__(self, ports: Sequence[int]) -> None:
         """`ports` are SSH's, and are exempt from shaping."""
         self._ports = ports
-        self._has_netem = not lacking()
+        self._has_netem = not why_unavailable()
         self._queues: nfqueue.Queues | None = None
 
     def shape(self, shapes: Shapes) -> None:
         """Apply `shapes`, and unshape all other destinations. Raises OSError."""
-        by_netem = self._has_netem and self._by_netem(shapes)
+        by_netem = self._has_netem and self._try_netem(shapes)
         if self._queues is None and not by_netem:
             self._queues = nfqueue.Queues(self._ports)
         if self._queues is not None:
             self._queues.shape([] if by_netem else shapes)
 
-    def _by_netem(self, shapes: Shapes) -> bool:
+    def _try_netem(self, shapes: Shapes) -> bool:
         """Try to apply the shapes with netem, and return whether it worked. It may refuse some
         combinations."""
         queues, chosen = netem.Queues(_HANDLE), []
         for shape, addresses in ((shape, one) for shape, receivers in shapes for one in receivers):
-            reached = {address: interface for address in addresses if (interface := _interface(address))}
+            reached = {address: interface for address in addresses if (interface := _find_interface(address))}
             if not reached:
                 raise OSError(f"no way leads to {' or '.join(addresses)}")
             for address, interface in reached.items():
-                queue = queues.of(interface, shape, address)
-                chosen.append(_choose(interface, address, shape["protocol"], queue))
-        ordinary = [line for one in queues.interfaces for line in _ssh_is_ordinary(one, self._ports)]
+                queue = queues.add(interface, shape, address)
+                chosen.append(_destination_filter(interface, address, shape["protocol"], queue))
+        ordinary = [line for one in queues.interfaces for line in _ssh_filters(one, self._ports)]
         try:
-            queues.put_up([*ordinary, *chosen])
+            queues.install([*ordinary, *chosen])
         except OSError:
             return False
         return True
 
 
-def take_down() -> None:
+def remove_all() -> None:
     """Remove all of splitbrain's shaping from this host, whichever run installed it."""
-    netem.take_down(_HANDLE)
-    nfqueue.take_down()
+    netem.remove_queues(_HANDLE)
+    nfqueue.remove_rules()
 
 
-def _interface(address: str) -> str | None:
+def _find_interface(address: str) -> str | None:
     """Return the interface through which this host routes to the address, or None if there is no route."""
     done = subprocess.run(
         ["ip", "-json", "route", "get", address], capture_output=True, text=True, check=False
@@ -102,22 +103,22 @@ def _interface(address: str) -> str | None:
     return None if done.returncode else json.loads(done.stdout)[0]["dev"]
 
 
-def _ssh_is_ordinary(interface: str, ports: Sequence[int]) -> Iterator[str]:
+def _ssh_filters(interface: str, ports: Sequence[int]) -> Iterator[str]:
     for port in ports:
         for side in ("sport", "dport"):
             for preference, protocol, ip in ((1, "ip", "ip"), (2, "ipv6", "ip6")):
                 match = f"match {ip} protocol 6 0xff match {ip} {side} {port} 0xffff"
-                yield _filter(interface, protocol, preference, match, netem.ordinary(_HANDLE))
+                yield _filter_command(interface, protocol, preference, match, netem.default_class(_HANDLE))
 
 
-def _choose(interface: str, address: str, spoken: Protocol, queue: str) -> str:
+def _destination_filter(interface: str, address: str, protocol: Protocol, queue: str) -> str:
     ip, version, preference, bits = ("ip6", "ipv6", 4, 128) if ":" in address else ("ip", "ip", 3, 32)
     match = f"match {ip} dst {address}/{bits}"
-    if spoken:
-        match += f" match {ip} protocol {PROTOCOLS[spoken]} 0xff"
-    return _filter(interface, version, preference, match, queue)
+    if protocol:
+        match += f" match {ip} protocol {PROTOCOLS[protocol]} 0xff"
+    return _filter_command(interface, version, preference, match, queue)
 
 
-def _filter(interface: str, protocol: str, preference: int, match: str, queue: str) -> str:
+def _filter_command(interface: str, protocol: str, preference: int, match: str, queue: str) -> str:
     place = f"dev {interface} parent {_HANDLE}: protocol {protocol} pref {preference}"
     return f"filter add {place} u32 {match} flowid {queue}"

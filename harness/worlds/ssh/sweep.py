@@ -17,14 +17,14 @@ def main(control: io.FileIO, arguments: None) -> None:
             watchdog.claim_homes()
         except OSError as error:
             raise watchdog.Refused(str(error)) from None
-    runs = firewall.runs()
+    runs = firewall.list_runs()
     for run in runs:
         node.heal(run)
     removed = [f"cuts of run {run}" for run in runs]
-    for folder in (watchdog.HOMES, boot.CACHE, watchdog.RUN_FOLDER):
-        if os.path.exists(folder):
-            watchdog.empty(folder)
+    for directory in (watchdog.HOMES, boot.CACHE, watchdog.RUN_DIRECTORY):
+        if os.path.exists(directory):
+            watchdog.empty_directory(directory)
             with contextlib.suppress(OSError):  # a mount point stays
-                os.rmdir(folder)
-            removed.append(folder)
-    boot.say(removed)
+                os.rmdir(directory)
+            removed.append(directory)
+    boot.send_json(removed)

@@ -36,7 +36,7 @@ _packing = threading.Lock()
 
 
 @dataclass(frozen=True)
-class Folder:
+class Directory:
     """A directory to upload to a host's cache."""
 
     name: str
@@ -44,7 +44,7 @@ class Folder:
     pack: Callable[[], bytes]
     """A function that creates a compressed tar of the contents."""
 
-    def packed(self) -> bytes:
+    def archive(self) -> bytes:
         """Return the compressed tar. It is created only once, even if several hosts need it concurrently."""
         with _packing:
             if self.name not in _packed_once:
@@ -56,46 +56,46 @@ class Folder:
         return f"{boot.CACHE}/{self.name}"
 
 
-def harness() -> Folder:
+def harness_directory() -> Directory:
     """Return the directory with the harness's own modules."""
-    return _own("harness")
+    return _package_directory("harness")
 
 
-def agent() -> Folder:
+def agent_directory() -> Directory:
     """Return the directory with this project's agent, without its dependencies."""
-    return _own("impl")
+    return _package_directory("impl")
 
 
-def _own(package: str) -> Folder:
+def _package_directory(package: str) -> Directory:
     root = str(ROOT)
-    files = [path for path in bundle.sources(*bundle.TOP_LEVEL, package) if path.endswith(".py")]
-    return _of_files(package, [(path, os.path.relpath(path, root)) for path in files])
+    files = [path for path in bundle.list_sources(*bundle.TOP_LEVEL, package) if path.endswith(".py")]
+    return _from_files(package, [(path, os.path.relpath(path, root)) for path in files])
 
 
-def _of_files(kind: str, files: Sequence[tuple[str, str]]) -> Folder:
+def _from_files(kind: str, files: Sequence[tuple[str, str]]) -> Directory:
     """Return a directory of the given (local path, path in the directory) pairs."""
-    return Folder(f"{kind}-{bundle.fingerprint([path for path, _ in files])}", lambda: _packed(files))
+    return Directory(f"{kind}-{bundle.fingerprint([path for path, _ in files])}", lambda: _make_tar(files))
 
 
-def libraries(wanted: Sequence[packages.Package], kind: Mapping[str, Any]) -> Folder:
+def libraries_directory(wanted: Sequence[packages.Package], kind: Mapping[str, Any]) -> Directory:
     """Return the packages with their dependencies, for a host of this kind, as `boot` reports it."""
-    if _is_ours(kind):
-        return _of_files(f"libraries.{kind['implementation']}", packages.files_with_dependencies(wanted))
-    return _of_wheels("libraries", wanted, kind)
+    if _is_compatible(kind):
+        return _from_files(f"libraries.{kind['implementation']}", packages.files_with_dependencies(wanted))
+    return _from_wheels("libraries", wanted, kind)
 
 
-def module(name: str, kind: Mapping[str, Any]) -> Folder | None:
+def client_directory(name: str, kind: Mapping[str, Any]) -> Directory | None:
     """Return the module's package for a host of this kind; None if it is missing or part of Python."""
     if (package := packages.find(name)) is None:
         return None
     if package.distribution is None:
-        return _of_files(f"client.{name}", package.files)
-    if _is_ours(kind):
-        return _of_files(f"client.{package.distribution.name}.{kind['implementation']}", package.files)
-    return _of_wheels(f"client.{package.distribution.name}", [package], kind)
+        return _from_files(f"client.{name}", package.files)
+    if _is_compatible(kind):
+        return _from_files(f"client.{package.distribution.name}.{kind['implementation']}", package.files)
+    return _from_wheels(f"client.{package.distribution.name}", [package], kind)
 
 
-def _of_wheels(name: str, wanted: Sequence[packages.Package], kind: Mapping[str, Any]) -> Folder:
+def _from_wheels(name: str, wanted: Sequence[packages.Package], kind: Mapping[str, Any]) -> Directory:
     """Return the packages as wheels for another kind of host. Packing raises SetupError if there are none."""
     pins = {
         one.name: f"{one.distribution.name}=={one.distribution.version}" for one in wanted if one.distribution
@@ -104,53 +104,53 @@ def _of_wheels(name: str, wanted: Sequence[packages.Package], kind: Mapping[str,
     contents = sorted(pins.values()), bundle.fingerprint(path for path, _ in plain), sorted(kind.items())
 
     def pack() -> bytes:
-        with tempfile.TemporaryDirectory() as folder:
+        with tempfile.TemporaryDirectory() as directory:
             if pins:
-                _get_available_wheels(kind, pins, folder)
-            unpacked = [(str(path), os.path.relpath(path, folder)) for path in Path(folder).rglob("*")]
-            return _packed([*unpacked, *plain])
+                _get_available_wheels(kind, pins, directory)
+            unpacked = [(str(path), os.path.relpath(path, directory)) for path in Path(directory).rglob("*")]
+            return _make_tar([*unpacked, *plain])
 
-    return Folder(f"{name}-{hashlib.sha256(repr(contents).encode()).hexdigest()[:12]}", pack)
+    return Directory(f"{name}-{hashlib.sha256(repr(contents).encode()).hexdigest()[:12]}", pack)
 
 
-def _get_available_wheels(kind: Mapping[str, Any], pins: Mapping[str, str], folder: str) -> None:
+def _get_available_wheels(kind: Mapping[str, Any], pins: Mapping[str, str], directory: str) -> None:
     """Unpack the wheel for each import name in `pins`. Raises SetupError if pip finds none at all.
 
     An agent may import a package only for some feature, and google-re2 has no wheel for musl. So a package
     without a wheel becomes a module that raises an ImportError with the reason.
     """
     try:
-        _get_wheels(kind, list(pins.values()), folder)
+        _get_wheels(kind, list(pins.values()), directory)
     except SetupError:
         if len(pins) == 1:
             raise
         failures = 0
         for name, pin in pins.items():
             try:
-                _get_wheels(kind, [pin], folder)
+                _get_wheels(kind, [pin], directory)
             except SetupError as error:
                 failures += 1
-                Path(folder, f"{name}.py").write_text(f"raise ImportError({str(error)!r})\n")
+                Path(directory, f"{name}.py").write_text(f"raise ImportError({str(error)!r})\n")
         if failures == len(pins):
             raise
 
 
-def _is_ours(kind: Mapping[str, Any]) -> bool:
+def _is_compatible(kind: Mapping[str, Any]) -> bool:
     """Return whether packages that are installed on this machine run on a host of this kind."""
     libc, version = platform.libc_ver()
     return (
         kind["implementation"] == sys.implementation.cache_tag
         and kind["machine"] == platform.machine()
         and kind["libc"][0] == libc
-        and _numbers(kind["libc"][1]) >= _numbers(version)
+        and _parse_version(kind["libc"][1]) >= _parse_version(version)
     )
 
 
-def _numbers(version: str) -> list[int]:
+def _parse_version(version: str) -> list[int]:
     return [int(number) for number in version.split(".") if number.isdigit()]
 
 
-def _packed(files: Iterable[tuple[str, str]]) -> bytes:
+def _make_tar(files: Iterable[tuple[str, str]]) -> bytes:
     packed = io.BytesIO()
     with tarfile.open(fileobj=packed, mode="w:gz", compresslevel=1) as tar:
         for path, name in files:
@@ -158,12 +158,12 @@ def _packed(files: Iterable[tuple[str, str]]) -> bytes:
     return packed.getvalue()
 
 
-def _get_wheels(kind: Mapping[str, Any], wanted: Sequence[str], folder: str) -> None:
-    """Download the wheels and their dependencies with pip, and unpack them into `folder`."""
+def _get_wheels(kind: Mapping[str, Any], wanted: Sequence[str], directory: str) -> None:
+    """Download the wheels and their dependencies with pip, and unpack them into `directory`."""
     major, minor = kind["python"]
     libc, version = kind["libc"]
     if libc == "glibc":
-        newest = _numbers(version)[1]
+        newest = _parse_version(version)[1]
         platforms = [f"manylinux_2_{number}_{kind['machine']}" for number in range(newest, 4, -1)]
         platforms.append(f"manylinux2014_{kind['machine']}")
     else:  # Python does not report the version of musl
@@ -172,14 +172,14 @@ def _get_wheels(kind: Mapping[str, Any], wanted: Sequence[str], folder: str) -> 
     command += ["--only-binary=:all:", f"--python-version={major}.{minor}", "--implementation=cp"]
     command += [f"--platform={one}" for one in platforms]
     done = subprocess.run(
-        [*command, f"--dest={folder}", *wanted], capture_output=True, text=True, check=False
+        [*command, f"--dest={directory}", *wanted], capture_output=True, text=True, check=False
     )
     if done.returncode:
         raise SetupError(
             f"pip has no wheels of {', '.join(wanted)} for Python {major}.{minor} on {kind['machine']}: "
             f"{done.stderr.strip().rpartition(chr(10))[2]}"
         )
-    for wheel in Path(folder).glob("*.whl"):
+    for wheel in Path(directory).glob("*.whl"):
         with zipfile.ZipFile(wheel) as archive:
-            archive.extractall(folder)
+            archive.extractall(directory)
         wheel.unlink()

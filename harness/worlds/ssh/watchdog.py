@@ -19,7 +19,8 @@ to the next one.
 
 `main` receives `{"run": name, "again": whether this is a reconnection, "home": path, "ports": SSH's ports,
 "gone": seconds, "disk": whether to enable disk faults, "own clock": whether to set the host's clock}`. It
-responds with a line of JSON: `{"error": message}`, or the result of `_greeting`. After that it only relays.
+responds with a line of JSON: `{"error": message}`, or the result of `_make_greeting`. After that it only
+relays.
 """
 
 from __future__ import annotations
@@ -40,16 +41,16 @@ from typing import Any, NoReturn
 
 from splitbrain.harness.worlds import linux
 from splitbrain.harness.worlds.ssh import abilities, boot, firewall, node
-from splitbrain.harness.worlds.ssh.resumable_stream import Lasting
+from splitbrain.harness.worlds.ssh.resumable_stream import ResumableStream
 
-RUN_FOLDER = "/run/splitbrain"
-SOCKET = f"{RUN_FOLDER}/keeper"
-_LOCK = f"{RUN_FOLDER}/lock"
+RUN_DIRECTORY = "/run/splitbrain"
+SOCKET = f"{RUN_DIRECTORY}/keeper"
+_LOCK = f"{RUN_DIRECTORY}/lock"
 """The lock file that the watchdog holds for as long as it lives."""
 HOMES = "/var/lib/splitbrain"
 """The parent directory of the nodes' home directories."""
 
-SIGN_SECONDS = 1.0
+HEARTBEAT_SECONDS = 1.0
 """The interval between heartbeats."""
 SILENT_SECONDS = 5.0
 """The time without a heartbeat after which a connection is closed."""
@@ -59,7 +60,7 @@ GONE_SECONDS = 15.0
 _CHUNK_BYTES = 1 << 16
 _WAITING_BYTES_MAX = 64 << 20
 """The limit on unacknowledged output. Beyond it, the init's writes block until the harness catches up."""
-_DOOR_SECONDS = 60.0
+_REACHABILITY_SECONDS = 60.0
 """The idle timeout of the reachability port. Other hosts may be ready this much later than this one."""
 _TAKE_OVER_SECONDS = 45.0
 """How long to wait for an abandoned run to clean up, which includes deleting its system's data."""
@@ -72,7 +73,7 @@ class Refused(SystemExit):
 # --- Shared by all of a run's programs ---------------------------------------------------------------------
 
 
-def end_with_run() -> None:
+def exit_with_watchdog() -> None:
     """Make this process exit when the watchdog does. It might never learn that its own connection is lost."""
 
     def watch() -> None:
@@ -91,22 +92,22 @@ def main(control: io.FileIO, order: dict[str, Any]) -> None:
     try:
         if order["again"] and not os.path.exists(_LOCK):
             raise Refused("the host was started anew")
-        greeting = {} if order["again"] else _begin(order)
-        keeper = _dial(order["run"])
+        greeting = {} if order["again"] else _start_watchdog(order)
+        watchdog = _connect(order["run"])
     except (Refused, OSError) as error:
-        _say({"error": str(error)})
+        _send_json({"error": str(error)})
         return
-    end_with_run()
-    _say(greeting)
-    threading.Thread(target=_carry, args=(control.fileno(), keeper.fileno()), daemon=True).start()
-    _carry(keeper.fileno(), 1)
+    exit_with_watchdog()
+    _send_json(greeting)
+    threading.Thread(target=_relay, args=(control.fileno(), watchdog.fileno()), daemon=True).start()
+    _relay(watchdog.fileno(), 1)
 
 
-def _say(message: dict[str, Any]) -> None:
+def _send_json(message: dict[str, Any]) -> None:
     _write(1, json.dumps(message).encode() + b"\n")
 
 
-def _carry(source: int, target: int) -> None:
+def _relay(source: int, target: int) -> None:
     try:
         while data := os.read(source, _CHUNK_BYTES):
             _write(target, data)
@@ -120,7 +121,7 @@ def _write(target: int, data: bytes) -> None:
         data = data[os.write(target, data) :]
 
 
-def _dial(run: str) -> socket.socket:
+def _connect(run: str) -> socket.socket:
     """Connect to the run's watchdog. Raises Refused if it has exited."""
     sock = socket.socket(socket.AF_UNIX)
     try:
@@ -134,12 +135,12 @@ def _dial(run: str) -> socket.socket:
     return sock
 
 
-def _begin(order: dict[str, Any]) -> dict[str, Any]:
+def _start_watchdog(order: dict[str, Any]) -> dict[str, Any]:
     """Start the run's watchdog, and return the greeting that describes this host."""
     lock = take_over(order["run"])
-    for run in firewall.runs():
+    for run in firewall.list_runs():
         node.heal(run)  # left by a run whose watchdog and init were both killed
-    boot.tidy()
+    boot.remove_unused()
     listener = socket.socket(socket.AF_UNIX)
     Path(SOCKET).unlink(missing_ok=True)
     listener.bind(SOCKET)
@@ -149,17 +150,17 @@ def _begin(order: dict[str, Any]) -> dict[str, Any]:
         os.setsid()
         if os.fork() == 0:
             os.close(read)
-            _live(order, listener, lock, write)
+            _run_watchdog(order, listener, lock, write)
         os._exit(0)
     os.wait()
     os.close(write)
     os.close(lock)
     listener.close()
-    with os.fdopen(read) as said:
-        failure = said.read()
+    with os.fdopen(read) as output:
+        failure = output.read()
     if failure:
         raise Refused(failure)
-    return _greeting(order["own clock"])
+    return _make_greeting(order["own clock"])
 
 
 def take_over(run: str) -> int:
@@ -167,7 +168,7 @@ def take_over(run: str) -> int:
 
     Raises Refused if a live run holds the lock, or if the abandoned one does not end in time.
     """
-    os.makedirs(RUN_FOLDER, exist_ok=True)
+    os.makedirs(RUN_DIRECTORY, exist_ok=True)
     deadline = time.monotonic() + _TAKE_OVER_SECONDS
     while time.monotonic() < deadline:
         lock = os.open(_LOCK, os.O_RDWR | os.O_CREAT, 0o600)
@@ -176,13 +177,13 @@ def take_over(run: str) -> int:
             if os.path.exists(_LOCK) and os.path.samestat(os.fstat(lock), os.stat(_LOCK)):
                 return lock  # `sweep` has not deleted the file meanwhile
         except BlockingIOError:
-            _ask(run)
+            _request_host(run)
         os.close(lock)
         time.sleep(0.05)
-    raise Refused(f"the run before it does not end: see {RUN_FOLDER}/log there")
+    raise Refused(f"the run before it does not end: see {RUN_DIRECTORY}/log there")
 
 
-def _ask(run: str) -> None:
+def _request_host(run: str) -> None:
     """Ask the current watchdog to yield the host. Raises Refused if it declines; otherwise retry the lock."""
     with socket.socket(socket.AF_UNIX) as sock:
         try:
@@ -197,32 +198,32 @@ def _ask(run: str) -> None:
         raise Refused("another run has it: wait for its end")
 
 
-def _greeting(own_clock: bool) -> dict[str, Any]:
+def _make_greeting(own_clock: bool) -> dict[str, Any]:
     """Describe this host, and open the port with which the harness and other nodes test direct
     reachability."""
-    lacking = abilities.lacking(own_clock)
-    door = socket.create_server(("", 0))
-    word = os.urandom(8).hex()
-    threading.Thread(target=_open_door, args=(door, word), daemon=True).start()
+    lacking = abilities.find_limitations(own_clock)
+    server = socket.create_server(("", 0))
+    token = os.urandom(8).hex()
+    threading.Thread(target=_serve_reachability, args=(server, token), daemon=True).start()
     return {
-        "addresses": node.addresses(),
+        "addresses": node.list_addresses(),
         "lacking": lacking,
         "clock": time.time(),
         "environment": {name: os.environ[name] for name in ("PATH", "HOME", "LANG") if name in os.environ},
-        "door": door.getsockname()[1],
-        "word": word,
+        "door": server.getsockname()[1],
+        "word": token,
     }
 
 
-def _open_door(door: socket.socket, word: str) -> None:
+def _serve_reachability(server: socket.socket, token: str) -> None:
     """Send the token to every connection on the reachability port, until the port has been idle for a
     while."""
-    door.settimeout(_DOOR_SECONDS)
-    with door:
+    server.settimeout(_REACHABILITY_SECONDS)
+    with server:
         while True:
             try:
-                with door.accept()[0] as visitor:
-                    visitor.sendall(word.encode())
+                with server.accept()[0] as client:
+                    client.sendall(token.encode())
             except TimeoutError:
                 return
             except OSError:
@@ -238,35 +239,35 @@ _NEXT = "next "
 _WELCOME = b"+"
 _BUSY = b"-"
 _SAME = b"="
-_PERHAPS = b"?"
+_RETRY = b"?"
 """The response that means "ask again": the run is ending, or its harness is disconnected."""
 _ENDING_SECONDS = 0.02
-_COMPLAINT_BYTES_MAX = 4096
+_STDERR_BYTES_MAX = 4096
 
 
-def _live(order: dict[str, Any], listener: socket.socket, lock: int, said: int) -> NoReturn:
+def _run_watchdog(order: dict[str, Any], listener: socket.socket, lock: int, output: int) -> NoReturn:
     """Run the watchdog: start the init, serve until the harness is gone, and clean up.
 
-    A start-up error is written to the descriptor `said`.
+    A start-up error is written to the descriptor `output`.
     """
     home = Path(order["home"])
     try:
-        _let_go(keep=(listener.fileno(), lock, said))
+        _detach(keep=(listener.fileno(), lock, output))
         claim_homes()
-        empty(HOMES)  # left by a run whose watchdog was killed
+        empty_directory(HOMES)  # left by a run whose watchdog was killed
         (home / "data").mkdir(parents=True)
-        init, stream, complaints = _start_init(order)
+        init, stream, stderr_read = _start_init(order)
     except OSError as error:
-        os.write(said, str(error).encode())
+        os.write(output, str(error).encode())
         os._exit(1)
-    os.close(said)
-    keeper = _Keeper(order["run"], order["gone"], listener, stream, complaints)
+    os.close(output)
+    watchdog = _Watchdog(order["run"], order["gone"], listener, stream, stderr_read)
     try:
-        keeper.serve()
+        watchdog.serve()
     except Exception:
         traceback.print_exc()
     ending = threading.Thread(target=_clean_up, args=(init, order["run"]))
-    keeper.take_leave(ending)
+    watchdog.shut_down(ending)
     Path(SOCKET).unlink(missing_ok=True)
     os._exit(0)
 
@@ -283,10 +284,10 @@ def claim_homes() -> None:
         raise OSError(f"it shares {HOMES} with another node's host: each needs its own") from None
 
 
-def empty(folder: str) -> None:
+def empty_directory(directory: str) -> None:
     """Remove a directory's contents, as far as possible. The directory itself stays, since it may be a mount
     point."""
-    for entry in os.scandir(folder):
+    for entry in os.scandir(directory):
         if entry.is_dir(follow_symlinks=False):
             shutil.rmtree(entry.path, ignore_errors=True)
         else:
@@ -295,16 +296,16 @@ def empty(folder: str) -> None:
 
 def _clean_up(init: int, run: str) -> None:
     """Wait for the init to exit, heal the host, and remove the homes. The init's stream must be closed."""
-    _await_end(init)
+    _await_exit(init)
     node.heal(run)  # in case the init was killed first
     shutil.rmtree(HOMES, ignore_errors=True)
 
 
-def _let_go(keep: tuple[int, ...]) -> None:
+def _detach(keep: tuple[int, ...]) -> None:
     """Detach from the SSH session: redirect the standard streams, and close all descriptors except `keep`."""
     os.chdir("/")
     null = os.open(os.devnull, os.O_RDWR)
-    log = os.open(f"{RUN_FOLDER}/log", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
+    log = os.open(f"{RUN_DIRECTORY}/log", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     for fd, target in ((0, null), (1, null), (2, log)):
         os.dup2(target, fd)
     for name in os.listdir("/proc/self/fd"):
@@ -318,17 +319,17 @@ def _let_go(keep: tuple[int, ...]) -> None:
 def _start_init(order: dict[str, Any]) -> tuple[int, socket.socket, int]:
     """Fork the node's init. Return its pid, its stream, and the read end of its stderr."""
     ours, theirs = socket.socketpair()
-    complaints, complain = os.pipe()
+    stderr_read, stderr_write = os.pipe()
     own = os.open("/proc/self/ns/pid", os.O_RDONLY)
     linux.unshare(linux.CLONE_NEWPID)
     pid = os.fork()
     if pid == 0:
         os.dup2(theirs.fileno(), 0)
         os.dup2(theirs.fileno(), 1)
-        os.dup2(complain, 2)
+        os.dup2(stderr_write, 2)
         os.closerange(3, os.sysconf("SC_OPEN_MAX"))
         try:
-            node.live(order["run"], order["home"], order["ports"], order["disk"])
+            node.run_init(order["run"], order["home"], order["ports"], order["disk"])
         except OSError as error:
             os.write(2, str(error).encode())
         except BaseException:
@@ -336,12 +337,12 @@ def _start_init(order: dict[str, Any]) -> tuple[int, socket.socket, int]:
         os._exit(1)
     linux.setns(own, linux.CLONE_NEWPID)
     os.close(own)
-    os.close(complain)
+    os.close(stderr_write)
     theirs.close()
-    return pid, ours, complaints
+    return pid, ours, stderr_read
 
 
-def _await_end(init: int) -> None:
+def _await_exit(init: int) -> None:
     deadline = time.monotonic() + SILENT_SECONDS
     while os.waitpid(init, os.WNOHANG) == (0, 0):
         if time.monotonic() > deadline:
@@ -349,33 +350,33 @@ def _await_end(init: int) -> None:
         time.sleep(0.01)
 
 
-class _Keeper:
+class _Watchdog:
     """The watchdog's event loop, which relays between the init and the harness's current connection.
 
     It must never block, because either side may be waiting for the other's data to be read.
     """
 
     def __init__(
-        self, run: str, gone: float, listener: socket.socket, stream: socket.socket, complaints: int
+        self, run: str, gone: float, listener: socket.socket, stream: socket.socket, stderr_read: int
     ) -> None:
         self._run = run
         self._gone = gone
         self._listener = listener
         self._stream: socket.socket | None = stream
         stream.setblocking(False)
-        self._unheard = b""
+        self._for_init = b""
         """The requests that the init has not read yet. There are few, since the harness awaits each
         response."""
-        self._complaints: int | None = complaints
-        self._said = b""
+        self._init_stderr: int | None = stderr_read
+        self._stderr_tail = b""
         """The tail of the init's stderr."""
-        self._line = Lasting()
+        self._line = ResumableStream()
         self._harness: socket.socket | None = None
-        self._met = False
+        self._has_connected = False
         """Whether the harness has ever connected."""
         self._unsent = b""
         """The bytes that the harness's connection has not accepted yet."""
-        self._heard = self._signed = time.monotonic()
+        self._received_at = self._heartbeat_at = time.monotonic()
         """The times at which data last came from the harness, and at which a heartbeat was last sent."""
         self._wanted = False
         """Whether a new run is taking over this host."""
@@ -383,71 +384,71 @@ class _Keeper:
     def serve(self) -> None:
         """Relay until the harness or the init is gone, or a new run takes over."""
         while self._line.ended is None and self._stream is not None and not self._wanted:
-            self._turn(SIGN_SECONDS)
-            if self._silence() > self._gone:
+            self._poll_once(HEARTBEAT_SECONDS)
+            if self._silent_seconds() > self._gone:
                 self._hang_up()
                 return
 
-    def take_leave(self, ending: threading.Thread) -> None:
+    def shut_down(self, ending: threading.Thread) -> None:
         """Close the init's stream, and keep sending heartbeats while the thread `ending` cleans up.
 
         Then end the harness's stream, with the init's stderr as the reason, and wait for the harness to hang
         up.
         """
-        self._part()
+        self._close_init_stream()
         ending.start()
         goes_on = True
         while goes_on:
             goes_on = ending.is_alive()
-            self._turn(_ENDING_SECONDS)  # once more after the clean-up, to read the init's stderr
-        self._line.end(self._said.decode(errors="replace").strip())
+            self._poll_once(_ENDING_SECONDS)  # once more after the clean-up, to read the init's stderr
+        self._line.end(self._stderr_tail.decode(errors="replace").strip())
         deadline = time.monotonic() + SILENT_SECONDS
-        while (self._harness is not None or not self._met) and time.monotonic() < deadline:
-            self._turn(_ENDING_SECONDS)
+        while (self._harness is not None or not self._has_connected) and time.monotonic() < deadline:
+            self._poll_once(_ENDING_SECONDS)
 
-    def _silence(self) -> float:
-        return time.monotonic() - self._heard
+    def _silent_seconds(self) -> float:
+        return time.monotonic() - self._received_at
 
-    def _turn(self, seconds: float) -> None:
+    def _poll_once(self, seconds: float) -> None:
         """Run one iteration of the event loop, waiting up to `seconds` for I/O."""
         ready = self._await_any(seconds)
-        if self._complaints in ready:
-            self._hear_complaint()
+        if self._init_stderr in ready:
+            self._read_init_stderr()
         if self._stream is not None and self._stream.fileno() in ready:
-            self._exchange(self._stream)
+            self._exchange_with_init(self._stream)
         if self._harness is not None and self._harness.fileno() in ready:
-            self._hear(self._harness)
+            self._read_harness(self._harness)
         if self._listener.fileno() in ready:
             self._accept()
-        if self._silence() > SILENT_SECONDS:
+        if self._silent_seconds() > SILENT_SECONDS:
             self._hang_up()
-        self._speak()
+        self._write_harness()
 
     def _await_any(self, seconds: float) -> set[int]:
         poll = select.poll()
         poll.register(self._listener, select.POLLIN)
         if self._stream is not None:
             # Stop reading from the init while too much of its output is unacknowledged.
-            events = select.POLLIN if self._line.waiting < _WAITING_BYTES_MAX else 0
-            if events := events | (select.POLLOUT if self._unheard else 0):
+            events = select.POLLIN if self._line.unacknowledged_bytes < _WAITING_BYTES_MAX else 0
+            if events := events | (select.POLLOUT if self._for_init else 0):
                 poll.register(self._stream, events)
         if self._harness is not None:
             poll.register(self._harness, select.POLLIN | (select.POLLOUT if self._unsent else 0))
-        if self._complaints is not None:
-            poll.register(self._complaints, select.POLLIN)
+        if self._init_stderr is not None:
+            poll.register(self._init_stderr, select.POLLIN)
         return {fd for fd, _ in poll.poll(seconds * 1000)}
 
-    def _exchange(self, stream: socket.socket) -> None:
+    def _exchange_with_init(self, stream: socket.socket) -> None:
         """Write pending requests to the init, and read its output."""
         try:
-            if self._unheard:
-                self._unheard = self._unheard[stream.send(self._unheard) :]
+            if self._for_init:
+                self._for_init = self._for_init[stream.send(self._for_init) :]
         except BlockingIOError:
             pass
         except OSError:
-            self._unheard = b""  # the init has exited
+            self._for_init = b""  # the init has exited
         try:
-            data = stream.recv(_CHUNK_BYTES) if self._line.waiting < _WAITING_BYTES_MAX else None
+            data = stream.recv(_CHUNK_BYTES) if self._line.unacknowledged_bytes < _WAITING_BYTES_MAX else None
         except BlockingIOError:
             return
         except OSError:
@@ -455,42 +456,42 @@ class _Keeper:
         if data:
             self._line.send(data)
         elif data is not None:
-            self._part()
+            self._close_init_stream()
 
-    def _part(self) -> None:
+    def _close_init_stream(self) -> None:
         """Close the init's stream, which makes the init exit."""
         if self._stream is not None:
             self._stream.close()
             self._stream = None
 
-    def _hear_complaint(self) -> None:
-        assert self._complaints is not None
-        said = os.read(self._complaints, _CHUNK_BYTES)
-        self._said = (self._said + said)[-_COMPLAINT_BYTES_MAX:]
-        if not said:
-            os.close(self._complaints)
-            self._complaints = None
+    def _read_init_stderr(self) -> None:
+        assert self._init_stderr is not None
+        output = os.read(self._init_stderr, _CHUNK_BYTES)
+        self._stderr_tail = (self._stderr_tail + output)[-_STDERR_BYTES_MAX:]
+        if not output:
+            os.close(self._init_stderr)
+            self._init_stderr = None
 
     def _accept(self) -> None:
-        visitor, _ = self._listener.accept()
-        visitor.settimeout(SILENT_SECONDS)
+        client, _ = self._listener.accept()
+        client.settimeout(SILENT_SECONDS)
         try:
-            name = visitor.recv(_NAME_BYTES, socket.MSG_WAITALL).decode().strip()
-            answer = self._answer(name)
-            visitor.sendall(answer)
+            name = client.recv(_NAME_BYTES, socket.MSG_WAITALL).decode().strip()
+            answer = self._choose_response(name)
+            client.sendall(answer)
         except OSError:
             answer = b""
         if answer != _WELCOME:
-            visitor.close()
+            client.close()
             return
         self._hang_up()
-        visitor.setblocking(False)
-        self._harness = visitor
-        self._met = True
-        self._heard = time.monotonic()
+        client.setblocking(False)
+        self._harness = client
+        self._has_connected = True
+        self._received_at = time.monotonic()
         self._line.connect()
 
-    def _answer(self, name: str) -> bytes:
+    def _choose_response(self, name: str) -> bytes:
         """Return the response to a client that sent `name`: this run reconnecting, or a new run asking for
         the host."""
         if name == self._run:
@@ -500,13 +501,13 @@ class _Keeper:
         if not name.startswith(_NEXT):
             return _BUSY
         if self._stream is None:
-            return _PERHAPS  # this run is ending
+            return _RETRY  # this run is ending
         if self._harness is not None:
             return _BUSY
-        self._wanted = self._silence() > SILENT_SECONDS
-        return _PERHAPS
+        self._wanted = self._silent_seconds() > SILENT_SECONDS
+        return _RETRY
 
-    def _hear(self, harness: socket.socket) -> None:
+    def _read_harness(self, harness: socket.socket) -> None:
         try:
             data = harness.recv(_CHUNK_BYTES)
         except BlockingIOError:
@@ -514,16 +515,16 @@ class _Keeper:
         except OSError:
             data = b""
         if data:
-            self._heard = time.monotonic()
-            self._unheard += self._line.hear(data)
+            self._received_at = time.monotonic()
+            self._for_init += self._line.receive(data)
         else:
             self._hang_up()
 
-    def _speak(self) -> None:
-        if time.monotonic() - self._signed > SIGN_SECONDS:
-            self._signed = time.monotonic()
-            self._line.give_sign()
-        self._unsent += self._line.take()
+    def _write_harness(self) -> None:
+        if time.monotonic() - self._heartbeat_at > HEARTBEAT_SECONDS:
+            self._heartbeat_at = time.monotonic()
+            self._line.send_heartbeat()
+        self._unsent += self._line.take_output()
         if self._harness is not None and self._unsent:
             try:
                 self._unsent = self._unsent[self._harness.send(self._unsent) :]

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.worlds.real.disk_faults import DISKS
+from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES
 from tests.support.privileges import require_fuse
 
 MARK = "SPLITBRAIN_TEST_MARK"
@@ -141,7 +141,7 @@ def marked_harness(tmp_path: Path) -> Iterator[Callable[[], MarkedHarness]]:
     started: list[MarkedHarness] = []
 
     def start(*needed: str) -> MarkedHarness:
-        if DISKS.intersection(needed):
+        if DISK_CAPABILITIES.intersection(needed):
             require_fuse()
         started.append(MarkedHarness(tmp_path, *needed))
         return started[-1]

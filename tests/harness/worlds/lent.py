@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.worlds import RIGHT, Cluster, World
+from splitbrain.harness.worlds import NO_SKEW, Cluster, World
 
 
 class Lent:
@@ -32,7 +32,7 @@ class Lent:
             await self._cluster.shape({})
         for node in self._cluster.nodes:
             if "clock offset" in self._cluster.capabilities:
-                await self._cluster.set_clock(node, RIGHT)
+                await self._cluster.set_clock(node, NO_SKEW)
             await self._cluster.kill(node)
             if "full disk" in self._cluster.capabilities:
                 await self._cluster.set_disk(node, "ordinary")

@@ -24,7 +24,7 @@ ROOT = Path(__file__).parents[3]
 
 def on_host(directory: Path, body: Callable[[ClientHost], Awaitable[None]]) -> None:
     async def main() -> None:
-        host = await ClientHost.on(ours, directory / "log")
+        host = await ClientHost.from_socket(ours, directory / "log")
         try:
             async with asyncio.timeout(30):
                 await body(host)
@@ -62,10 +62,10 @@ def test_calls_that_are_given_up_leave_no_thread(tmp_path: Path) -> None:
     """As every time-out during a fault does."""
 
     async def body(host: ClientHost) -> None:
-        watcher = await host.make(odd.Blocking, ())
+        watcher = await host.create_client(odd.Blocking, ())
         before = await watcher.threads()
         for _ in range(10):
-            client = await host.make(odd.Blocking, ())
+            client = await host.create_client(odd.Blocking, ())
             await give_up(client.sleep(0.3))
             await client.close()
         await becomes(watcher.threads, before)
@@ -77,7 +77,7 @@ def test_clients_that_need_the_processor_are_made_few_at_a_time(tmp_path: Path) 
     """All at once, each would take as long as all, and be given up."""
 
     async def body(host: ClientHost) -> None:
-        clients = await asyncio.gather(*(host.make(odd.Computed, ()) for _ in range(30)))
+        clients = await asyncio.gather(*(host.create_client(odd.Computed, ()) for _ in range(30)))
         assert await clients[0].most() < 15
 
     on_host(tmp_path, body)
@@ -85,9 +85,9 @@ def test_clients_that_need_the_processor_are_made_few_at_a_time(tmp_path: Path) 
 
 def test_clients_that_wait_for_an_answer_hold_up_no_other(tmp_path: Path) -> None:
     async def body(host: ClientHost) -> None:
-        waiting = [asyncio.create_task(host.make(odd.NeverConnected, ())) for _ in range(10)]
+        waiting = [asyncio.create_task(host.create_client(odd.NeverConnected, ())) for _ in range(10)]
         await asyncio.sleep(0)  # they come first
-        assert await (await host.make(odd.Blocking, ())).threads() > len(waiting)
+        assert await (await host.create_client(odd.Blocking, ())).threads() > len(waiting)
         for task in waiting:
             task.cancel()
 
@@ -96,10 +96,10 @@ def test_clients_that_wait_for_an_answer_hold_up_no_other(tmp_path: Path) -> Non
 
 def test_a_client_whose_making_was_given_up_is_closed(tmp_path: Path) -> None:
     async def body(host: ClientHost) -> None:
-        watcher = await host.make(odd.Blocking, ())
+        watcher = await host.create_client(odd.Blocking, ())
         before = await watcher.threads()
         for _ in range(5):
-            await give_up(host.make(odd.SlowToConnect, ()))
+            await give_up(host.create_client(odd.SlowToConnect, ()))
         await becomes(watcher.threads, before)
         assert await watcher.open_connections() == 0
 
@@ -108,8 +108,8 @@ def test_a_client_whose_making_was_given_up_is_closed(tmp_path: Path) -> None:
 
 def test_a_client_with_coroutines_is_closed_though_a_plain_function_made_it(tmp_path: Path) -> None:
     async def body(host: ClientHost) -> None:
-        watcher = await host.make(odd.Blocking, ())
-        client = await host.make(odd.connect, ())
+        watcher = await host.create_client(odd.Blocking, ())
+        client = await host.create_client(odd.connect, ())
         assert await watcher.open_connections() == 1
         await client.close()
         assert await watcher.open_connections() == 0
@@ -119,7 +119,10 @@ def test_a_client_with_coroutines_is_closed_though_a_plain_function_made_it(tmp_
 
 def test_a_client_is_closed_on_the_thread_that_made_it_once_that_is_free(tmp_path: Path) -> None:
     async def body(host: ClientHost) -> None:
-        watcher, client = await host.make(odd.Blocking, ()), await host.make(odd.BoundToItsThread, ())
+        watcher, client = (
+            await host.create_client(odd.Blocking, ()),
+            await host.create_client(odd.BoundToItsThread, ()),
+        )
         await give_up(client.sleep(0.5))
         await client.close()
         await becomes(watcher.open_connections, 0)
@@ -130,7 +133,7 @@ def test_a_client_is_closed_on_the_thread_that_made_it_once_that_is_free(tmp_pat
 def test_what_a_client_received_before_its_doubt_reaches_the_harness(tmp_path):
     async def body(host):
         with pytest.raises(Indeterminate, match="no acknowledgement") as doubt:
-            await (await host.make(odd.Blocking, ())).doubts()
+            await (await host.create_client(odd.Blocking, ())).doubts()
         assert doubt.value.received == [7]
 
     on_host(tmp_path, body)
@@ -138,14 +141,14 @@ def test_what_a_client_received_before_its_doubt_reaches_the_harness(tmp_path):
 
 def test_closing_a_connection_that_is_broken_is_no_bug(tmp_path: Path) -> None:
     async def body(host: ClientHost) -> None:
-        await (await host.make(odd.Broken, ())).close()
+        await (await host.create_client(odd.Broken, ())).close()
 
     on_host(tmp_path, body)
 
 
 def test_an_answer_that_cannot_be_unpickled_is_that_calls_error_and_nobody_elses(tmp_path: Path) -> None:
     async def body(host: ClientHost) -> None:
-        client, other = await host.make(odd.Blocking, ()), await host.make(odd.Blocking, ())
+        client, other = await host.create_client(odd.Blocking, ()), await host.create_client(odd.Blocking, ())
         with pytest.raises(ClientError, match="cannot be understood here: TypeError"):
             await client.error_as_value()
         assert await other.threads()
@@ -155,7 +158,7 @@ def test_an_answer_that_cannot_be_unpickled_is_that_calls_error_and_nobody_elses
 
 def test_a_library_that_exits_is_told(tmp_path: Path) -> None:
     async def body(host: ClientHost) -> None:
-        client = await host.make(odd.Blocking, ())
+        client = await host.create_client(odd.Blocking, ())
         with pytest.raises(ClientError, match=r"SystemExit: fatal \(.*odd_clients.py:\d+\)"):
             await client.exits()
         assert await client.threads()

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.harness.worlds import RIGHT, InjectionError, Skew, conformance
+from splitbrain.harness.worlds import NO_SKEW, InjectionError, Skew, conformance
 from splitbrain.harness.worlds.clocks import ptrace, vdso
 from splitbrain.harness.worlds.clocks.node import Clock
 from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
@@ -49,7 +49,7 @@ def test_whatever_begins_while_a_clock_is_off_has_the_nodes_time(tmp_path: Path)
         assert await off("n1", "sh", "-c", "date +%s; (date +%s); date +%s | cat") == [2, 2, 2]
         assert await off("n1", *DATE, user="nobody") == [2]
         assert await off("n2", *DATE) == [0]
-        await cluster.set_clock("n1", RIGHT)
+        await cluster.set_clock("n1", NO_SKEW)
         assert await off("n1", *DATE) == [0]
 
     on_cluster(tmp_path, body)
@@ -72,7 +72,7 @@ def test_a_script_that_runs_already_has_it_too_also_after_a_pause(tmp_path: Path
         await cluster.set_clock("n1", Skew(-3600.0))
         await cluster.resume("n1")
         await says(-1)
-        await cluster.set_clock("n1", RIGHT)
+        await cluster.set_clock("n1", NO_SKEW)
         await says(0)
 
     on_cluster(tmp_path, body)
@@ -127,8 +127,8 @@ def test_a_process_that_cannot_be_changed_says_so(tmp_path: Path, monkeypatch: p
             await cluster.set_clock("n1", Skew(rate=1.1))
 
     on_cluster(tmp_path, body)
-    monkeypatch.setattr(vdso, "_scope", lambda: 3)
-    assert "kernel.yama.ptrace_scope is 3" in str(vdso._forbidden(PermissionError(1, "no")))
+    monkeypatch.setattr(vdso, "_read_ptrace_scope", lambda: 3)
+    assert "kernel.yama.ptrace_scope is 3" in str(vdso._permission_error(PermissionError(1, "no")))
 
 
 class Off(Netns):
@@ -189,19 +189,19 @@ def test_a_process_is_told_what_the_skew_says(sleeper: int, skew: Skew) -> None:
     age_ns = round((skew.period or 1000.0) * 2.5e9)
     for _ in range(100):
         since_ns = time.time_ns() - age_ns
-        vdso.set_off(sleeper, skew, since_ns)
-        told_ns, true_ns = vdso.ask(sleeper)
-        if abs(told_ns - true_ns - skew.off_ns(true_ns - since_ns)) < 1_000_000:
+        vdso.patch(sleeper, skew, since_ns)
+        told_ns, true_ns = vdso.read_time(sleeper)
+        if abs(told_ns - true_ns - skew.offset_ns_at(true_ns - since_ns)) < 1_000_000:
             return
     pytest.fail("it is told something else")
 
 
 def test_a_clock_that_is_right_again_is_read_by_the_kernels_own_functions(sleeper: int) -> None:
-    places = [vdso.beginnings(sleeper)]
-    vdso.set_off(sleeper, Skew(1.0), 0)
-    places.append(vdso.beginnings(sleeper))
-    vdso.set_right(sleeper)
-    places.append(vdso.beginnings(sleeper))
+    places = [vdso.read_entry_points(sleeper)]
+    vdso.patch(sleeper, Skew(1.0), 0)
+    places.append(vdso.read_entry_points(sleeper))
+    vdso.unpatch(sleeper)
+    places.append(vdso.read_entry_points(sleeper))
     assert places[0] == places[2] != places[1]
 
 
@@ -210,12 +210,12 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Clock, list[set[int
     """Of a node that has these processes, one after the other; in the end the last ones."""
     processes: list[set[int]] = []
     monkeypatch.setattr(
-        "splitbrain.harness.worlds.clocks.node._processes",
+        "splitbrain.harness.worlds.clocks.node._list_processes",
         lambda: processes.pop(0) if processes[1:] else processes[0],
     )
     clock = Clock()
     yield clock, processes
-    clock.set(RIGHT)
+    clock.set(NO_SKEW)
 
 
 def test_who_is_forked_while_a_clock_is_set_right_is_right_too(
@@ -224,10 +224,10 @@ def test_who_is_forked_while_a_clock_is_set_right_is_right_too(
     kept, processes = clock
     processes[:] = [{sleeper}]
     kept.set(Skew(1.0))
-    vdso.set_off(another, Skew(1.0), 0)  # as its parent was
+    vdso.patch(another, Skew(1.0), 0)  # as its parent was
     processes[:] = [{sleeper}, {sleeper}, {sleeper, another}]
-    kept.set(RIGHT)
-    assert not vdso.is_off(sleeper) and not vdso.is_off(another)
+    kept.set(NO_SKEW)
+    assert not vdso.is_patched(sleeper) and not vdso.is_patched(another)
 
 
 def test_a_drift_that_is_set_again_begins_again(
@@ -254,15 +254,15 @@ def test_who_is_reading_a_clock_that_is_set_again_has_read_it_before_also_when_p
     try:
         assert reader.stdout is not None
         reader.stdout.readline()
-        vdso.set_off(reader.pid, Skew(1.0), 0)
-        with ptrace.held(reader.pid):
-            while not vdso._is_amid(reader.pid, reader.pid):
+        vdso.patch(reader.pid, Skew(1.0), 0)
+        with ptrace.stop_thread(reader.pid):
+            while not vdso._is_inside_patch(reader.pid, reader.pid):
                 ptrace.run(reader.pid, step=True)
             reader.send_signal(signal.SIGSTOP)
         os.waitid(os.P_PID, reader.pid, os.WSTOPPED)
-        vdso.set_off(reader.pid, Skew(2.0), 0)
-        with ptrace.still(reader.pid) as threads:
-            assert not vdso._is_amid(threads[0], reader.pid)
+        vdso.patch(reader.pid, Skew(2.0), 0)
+        with ptrace.stop_process(reader.pid) as threads:
+            assert not vdso._is_inside_patch(threads[0], reader.pid)
         # Whoever is let go runs for a moment, in the kernel, before it is paused again.
         deadline = time.monotonic() + 10
         while "State:\tT" not in Path(f"/proc/{reader.pid}/status").read_text():
@@ -276,7 +276,7 @@ def test_a_process_that_has_ended_is_no_mistake() -> None:
     process = subprocess.Popen(["sleep", "1000"])
     os.kill(process.pid, signal.SIGKILL)
     process.wait()
-    for call in (vdso.ask, vdso.set_right, vdso.is_off, lambda pid: vdso.set_off(pid, Skew(1.0), 0)):
+    for call in (vdso.read_time, vdso.unpatch, vdso.is_patched, lambda pid: vdso.patch(pid, Skew(1.0), 0)):
         with pytest.raises(ProcessLookupError):
             call(process.pid)
 

@@ -17,9 +17,9 @@ import pytest
 
 from splitbrain.harness.worlds import conformance
 from splitbrain.harness.worlds.disk import corruption, fuse, unsynced
-from splitbrain.harness.worlds.disk.unsynced import SECTOR_BYTES, Content, Names
+from splitbrain.harness.worlds.disk.unsynced import SECTOR_BYTES, DirectoryJournal, UnsyncedWrites
 from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
-from splitbrain.harness.worlds.real.disk_faults import DISKS
+from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES
 from tests.harness.worlds.lent import Lent
 from tests.harness.worlds.power_cuts import is_between
 from tests.support.privileges import require_fuse
@@ -34,7 +34,7 @@ def with_disks(directory: Path, body: Callable[[NetnsCluster], Awaitable[None]])
 
     async def scenario() -> None:
         world = Netns()
-        world.needed = DISKS
+        world.needed = DISK_CAPABILITIES
         cluster = await world.open(("n1",), directory)
         try:
             await body(cluster)
@@ -49,7 +49,7 @@ def lent() -> Iterator[Callable[[conformance.Check, Path], None]]:
     """Does a check on a cluster that it leaves to the next one."""
     require_fuse()
     world = Netns()
-    world.needed = DISKS
+    world.needed = DISK_CAPABILITIES
     lent = Lent(world)
     with asyncio.Runner() as runner:
         yield lambda check, directory: runner.run(check(lent, directory))
@@ -57,7 +57,9 @@ def lent() -> Iterator[Callable[[conformance.Check, Path], None]]:
 
 
 @pytest.mark.parametrize(
-    "check", [one for one in conformance.checks_of(Netns(), DISKS) if one.needs & DISKS], ids=str
+    "check",
+    [one for one in conformance.checks_of(Netns(), DISK_CAPABILITIES) if one.needs & DISK_CAPABILITIES],
+    ids=str,
 )
 def test_it_conforms(
     check: conformance.Check, lent: Callable[[conformance.Check, Path], None], tmp_path: Path
@@ -81,7 +83,7 @@ def file(folder: Path) -> Iterator[int]:
     os.close(descriptor)
 
 
-def write(content: Content, file: int, data: bytes, offset: int) -> bytes:
+def write(content: UnsyncedWrites, file: int, data: bytes, offset: int) -> bytes:
     """As a process does; returns all that is there then."""
     content.write(file, offset, len(data))
     os.pwrite(file, data, offset)
@@ -93,7 +95,7 @@ def test_of_a_file_changes_up_to_some_point_survive_and_perhaps_a_part_of_the_ne
     lost = 0
     for _ in range(100):
         os.ftruncate(file, 0)
-        content = Content()
+        content = UnsyncedWrites()
         states = [b""]
         for number in range(1, 6):
             data = bytes([number]) * random.randrange(1, 1500)
@@ -119,7 +121,7 @@ def test_of_a_log_the_beginning_is_left_and_nothing_else(file: int) -> None:
     seen = set()
     for _ in range(50):
         os.ftruncate(file, 0)
-        content = Content()
+        content = UnsyncedWrites()
         whole = b""
         for number in range(1, 4):
             whole = write(content, file, bytes([number]) * 100, len(whole))
@@ -135,7 +137,7 @@ def test_a_torn_write_has_some_sectors_and_others_not(file: int) -> None:
     seen = set()
     for _ in range(100):
         os.ftruncate(file, 0)
-        content = Content()
+        content = UnsyncedWrites()
         write(content, file, b"o" * 4 * SECTOR_BYTES, 0)
         content.sync(float("inf"))
         write(content, file, b"n" * 4 * SECTOR_BYTES, 0)
@@ -150,7 +152,7 @@ def test_a_torn_write_has_some_sectors_and_others_not(file: int) -> None:
 
 
 def test_what_a_failed_flush_dropped_no_later_one_writes(file: int) -> None:
-    content = Content()
+    content = UnsyncedWrites()
     write(content, file, b"kept", 0)
     content.sync(float("inf"))
     write(content, file, b"dropped", 4)
@@ -165,7 +167,7 @@ def test_who_writes_it_again_after_a_failed_flush_loses_it_no_more(
     file: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whether the kernel has written it by itself or for a flush."""
-    content = Content()
+    content = UnsyncedWrites()
     write(content, file, b"first", 0)
     content.drop()
     write(content, file, b"again", 0)
@@ -177,7 +179,7 @@ def test_who_writes_it_again_after_a_failed_flush_loses_it_no_more(
 
 
 def test_what_a_failed_flush_dropped_is_gone_once_the_file_is_cut_off_there(file: int) -> None:
-    content = Content()
+    content = UnsyncedWrites()
     write(content, file, b"old" * 100, 0)
     content.sync(float("inf"))
     write(content, file, b"dropped", 100)
@@ -192,11 +194,11 @@ def test_what_a_failed_flush_dropped_is_gone_once_the_file_is_cut_off_there(file
 
 def test_what_is_old_the_kernel_has_written_by_itself(file: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(unsynced, "WRITTEN_BACK_SECONDS", -1.0)
-    content = Content()
+    content = UnsyncedWrites()
     write(content, file, b"old", 0)
     content.lose(file, Random(1))
     assert Path("file").read_bytes() == b"old"
-    names = Names()
+    names = DirectoryJournal()
     names.add(Path("file").unlink)
     names.lose(Random(1), some=False)
     assert Path("file").exists()
@@ -205,7 +207,7 @@ def test_what_is_old_the_kernel_has_written_by_itself(file: int, monkeypatch: py
 def test_names_change_in_their_order_and_are_safe_up_to_the_last_that_was_synced(folder: Path) -> None:
     seen = set()
     for seed in range(30):
-        names = Names()
+        names = DirectoryJournal()
         numbers = []
         for name in "abcd":
             Path(name).touch()
@@ -374,4 +376,4 @@ def test_a_machine_that_forbids_it_says_which_setting(
 ) -> None:
     closed = tmp_path / "fuse"
     monkeypatch.setattr(fuse, "DEVICE", str(closed))
-    assert "modprobe fuse" in (fuse.missing() or "")
+    assert "modprobe fuse" in (fuse.why_unavailable() or "")

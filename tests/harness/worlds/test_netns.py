@@ -18,13 +18,13 @@ import pytest
 import uvloop
 
 from splitbrain.harness.worlds import InjectionError, SetupError, conformance
-from splitbrain.harness.worlds.links.reset import RESETS
+from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.netns import cluster as netns
 from splitbrain.harness.worlds.netns import hub
 from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
 from splitbrain.harness.worlds.node import init
-from splitbrain.harness.worlds.real.cluster import CLOCKS
-from splitbrain.harness.worlds.real.disk_faults import DISKS
+from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
+from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES
 from tests.harness.worlds.lent import Lent
 from tests.support.privileges import require_root
 
@@ -32,7 +32,7 @@ from tests.support.privileges import require_root
 def test_this_machine_can_do_it() -> None:
     # A failure, not a skip: a machine where these tests do not run has tested nothing.
     assert Netns().missing() is None
-    assert Netns().forbidden().keys() <= DISKS
+    assert Netns().forbidden().keys() <= DISK_CAPABILITIES
 
 
 def test_root_can_inject_disk_faults_too() -> None:
@@ -49,7 +49,9 @@ def lent() -> Iterator[Callable[[conformance.Check, Path], None]]:
         runner.run(world.end())
 
 
-@pytest.mark.parametrize("check", conformance.checks_of(Netns(), CLOCKS | RESETS), ids=str)
+@pytest.mark.parametrize(
+    "check", conformance.checks_of(Netns(), CLOCK_CAPABILITIES | RESET_CAPABILITIES), ids=str
+)
 def test_it_conforms(
     check: conformance.Check, lent: Callable[[conformance.Check, Path], None], tmp_path: Path
 ) -> None:
@@ -233,7 +235,7 @@ def test_a_process_that_exits_during_the_scan_of_proc_is_skipped(monkeypatch, er
 
     monkeypatch.setattr(Path, "read_bytes", exit_while_read)
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
-        assert child.pid in netns._children(os.getpid())
+        assert child.pid in netns._list_children(os.getpid())
 
 
 def test_a_person_can_enter_a_node_from_outside(tmp_path: Path) -> None:
@@ -346,9 +348,9 @@ def test_it_names_the_setting_that_forbids_user_namespaces(
     monkeypatch: pytest.MonkeyPatch, setting: str, value: str, remedy: str
 ) -> None:
     # The settings exist only on kernels of Debian and Ubuntu, and only a real root may change them.
-    monkeypatch.setattr(hub, "_reads", lambda path, wanted: path.endswith(setting) and wanted == value)
+    monkeypatch.setattr(hub, "_has_value", lambda path, wanted: path.endswith(setting) and wanted == value)
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
-    with pytest.raises(hub.Impossible, match=remedy), hub._attempt("make a user namespace"):
+    with pytest.raises(hub.UnsupportedError, match=remedy), hub._explain_refusal("make a user namespace"):
         raise PermissionError(errno.EPERM, "Operation not permitted")
 
 
@@ -369,7 +371,7 @@ def test_an_impossible_world_is_an_error_that_names_the_worlds_that_remain(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        netns, "_helper", lambda argument: [sys.executable, "-c", "raise SystemExit('no way')"]
+        netns, "_helper_command", lambda argument: [sys.executable, "-c", "raise SystemExit('no way')"]
     )
     with pytest.raises(SetupError, match=r"(?s)no way.*Worlds that remain: .*--world"):
         asyncio.run(Netns().open(("n1",), tmp_path))

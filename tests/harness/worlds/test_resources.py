@@ -11,8 +11,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from splitbrain.harness.worlds import PLENTY, Scarcity, resources
-from splitbrain.harness.worlds.resources import Shortage
+from splitbrain.harness.worlds import NO_LIMITS, ResourceLimits, resources
+from splitbrain.harness.worlds.resources import ResourceLimiter
 
 PARENT = "ulimit -Sn 100; echo; read line; sleep 1000 & echo $!; wait"
 """Has a child once it is told to."""
@@ -33,13 +33,13 @@ def test_who_is_born_while_there_is_little_has_as_much_as_its_parent_when_there_
 ) -> None:
     assert parent.stdin is not None and parent.stdout is not None
     family = {parent.pid}
-    monkeypatch.setattr(resources, "_processes", lambda: set(family))
-    shortage = Shortage(lambda number: None)
-    shortage.set(Scarcity(descriptors=20))
+    monkeypatch.setattr(resources, "_list_processes", lambda: set(family))
+    shortage = ResourceLimiter(lambda number: None)
+    shortage.set(ResourceLimits(descriptors=20))
     print(file=parent.stdin, flush=True)
     family.add(child := int(parent.stdout.readline()))
     assert _may_open(child) == _may_open(parent.pid) < 100
-    shortage.set(PLENTY)
+    shortage.set(NO_LIMITS)
     assert _may_open(child) == _may_open(parent.pid) == 100
 
 
@@ -54,7 +54,7 @@ class Processes:
         self.run = True
         self._now = 0.0
         monkeypatch.setattr(time, "monotonic", lambda: self._now)
-        self.shortage = Shortage(self._signal)
+        self.shortage = ResourceLimiter(self._signal)
 
     def _signal(self, number: signal.Signals) -> None:
         self.run = number == signal.SIGCONT
@@ -64,9 +64,9 @@ class Processes:
         ran = 0.0
         end = self._now + seconds
         while self._now < end:
-            self.shortage.turn()
-            assert self.shortage.turn_ms is not None
-            step = max(self.shortage.turn_ms, 1) / 1000
+            self.shortage.tick()
+            assert self.shortage.next_tick_ms is not None
+            step = max(self.shortage.next_tick_ms, 1) / 1000
             ran += step * self.run
             self._now += step
         return ran / seconds
@@ -74,14 +74,14 @@ class Processes:
 
 def test_processes_run_for_their_share_of_the_time(monkeypatch: pytest.MonkeyPatch) -> None:
     processes = Processes(monkeypatch)
-    processes.shortage.set(Scarcity(processor=0.2))
+    processes.shortage.set(ResourceLimits(processor=0.2))
     assert processes.share(10.0) == pytest.approx(0.2, abs=0.02)
 
 
 def test_who_stands_still_when_there_is_plenty_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
     processes = Processes(monkeypatch)
-    processes.shortage.set(Scarcity(processor=0.2))
-    processes.shortage.turn()
+    processes.shortage.set(ResourceLimits(processor=0.2))
+    processes.shortage.tick()
     assert not processes.run
-    processes.shortage.set(PLENTY)
+    processes.shortage.set(NO_LIMITS)
     assert processes.run

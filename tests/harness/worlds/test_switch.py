@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.worlds import InjectionError, Shape
-from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster, _children
+from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster, _list_children
 from tests.support import sessions
 
 ROOT = Path(__file__).parents[3]
@@ -46,5 +46,5 @@ def test_a_switch_that_has_ended_is_told_at_the_heal(tmp_path: Path) -> None:
 
 def _hubs_children(cluster: NetnsCluster) -> set[int]:
     assert cluster._helper is not None
-    (hub,) = _children(cluster._helper.pid)
-    return set(_children(hub))
+    (hub,) = _list_children(cluster._helper.pid)
+    return set(_list_children(hub))

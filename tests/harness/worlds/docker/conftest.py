@@ -54,7 +54,7 @@ def image(engine: PrivateEngine) -> str:
     """One with a Python, for programs of somebody else's."""
     made = Engine()
     try:
-        return images.own(made, lambda line: None).name
+        return images.build_default(made, lambda line: None).name
     finally:
         made.close()
 
@@ -85,7 +85,7 @@ def other_image(tmp_path: Path) -> Callable[..., Path]:
         folder = tmp_path / "image"
         folder.mkdir()
         found = [path for path in map(shutil.which, ("sh", "cat", "ls", *programs)) if path]
-        _, libraries = bundle.libraries(found)
+        _, libraries = bundle.find_libraries(found)
         with tarfile.open(folder / "root.tar", "w") as tar:
             bundle.pack(tar, "", [*found, *libraries, "/etc/passwd"])
         (folder / "Dockerfile").write_text(

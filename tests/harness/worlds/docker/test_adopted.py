@@ -21,7 +21,7 @@ from splitbrain.harness import options as run_options
 from splitbrain.harness.options import resolve, validate
 from splitbrain.harness.worlds import Exit, SetupError, conformance
 from splitbrain.harness.worlds.conformance.suite import PATIENCE_SECONDS, PROBE_ARGUMENTS, Probes
-from splitbrain.harness.worlds.docker.adopted import AdoptedCluster, find
+from splitbrain.harness.worlds.docker.adopted import AdoptedCluster, find_containers
 from splitbrain.harness.worlds.docker.cluster import Docker
 from splitbrain.harness.worlds.docker.engine import Engine
 from tests.harness.worlds.docker.conftest import OnTheEnginesMachine
@@ -299,7 +299,6 @@ def test_stale_reads_are_found_in_somebody_elses_containers_where_they_are_asked
 HARNESS = """
 import asyncio, sys
 from pathlib import Path
-from splitbrain.harness.worlds.docker.adopted import AdoptedCluster, find
 from splitbrain.harness.worlds.docker.cluster import Docker
 
 async def main():
@@ -469,7 +468,7 @@ def test_containers_that_cannot_be_nodes_are_refused_with_the_remedy(
     try:
         for name, sentence in refused.items():
             with pytest.raises(SetupError, match=sentence):
-                find(asked, [first, name])
+                find_containers(asked, [first, name])
     finally:
         asked.close()
         engine.docker("rm", "--force", *(name for name in refused if name.startswith("odd-")))

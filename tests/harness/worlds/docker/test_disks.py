@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.harness.worlds import conformance
 from splitbrain.harness.worlds.docker.cluster import Docker
-from splitbrain.harness.worlds.real.disk_faults import DISKS, ROT
+from splitbrain.harness.worlds.real.disk_faults import CORRUPTION_CAPABILITIES, DISK_CAPABILITIES
 from tests.harness.worlds.docker.conftest import OnTheEnginesMachine
 from tests.harness.worlds.lent import Lent
 
@@ -17,13 +17,17 @@ from tests.harness.worlds.lent import Lent
 @pytest.fixture(scope="module")
 def lent(on_the_engines_machine: OnTheEnginesMachine) -> Iterator[Lent]:
     world = Docker()
-    world.needed = DISKS
+    world.needed = DISK_CAPABILITIES
     lent = Lent(world)
     yield lent
     on_the_engines_machine(lent.end())
 
 
-CHECKS = [one for one in conformance.checks_of(Docker(), DISKS | ROT) if one.needs & (DISKS | ROT)]
+CHECKS = [
+    one
+    for one in conformance.checks_of(Docker(), DISK_CAPABILITIES | CORRUPTION_CAPABILITIES)
+    if one.needs & (DISK_CAPABILITIES | CORRUPTION_CAPABILITIES)
+]
 IN_CI = "a_power_cut_leaves_what_was_synced_and_loses_some_of_what_was_not"
 """The others are done by the same code as in the netns world."""
 

@@ -17,10 +17,10 @@ import pytest
 
 from splitbrain.harness.worlds import InjectionError, SetupError, conformance
 from splitbrain.harness.worlds.docker.cluster import Docker, DockerCluster
-from splitbrain.harness.worlds.links.reset import RESETS
+from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.netns.cluster import Netns
-from splitbrain.harness.worlds.real.cluster import CLOCKS
-from splitbrain.harness.worlds.resources import SCARCITY
+from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
+from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
 from tests.harness.worlds.docker.conftest import OnTheEnginesMachine
 from tests.harness.worlds.docker.private_engine import PrivateEngine
 from tests.harness.worlds.docker.runs import ROOT, clean, cuts, kill_harness, run_suite
@@ -52,7 +52,11 @@ def lent(on_the_engines_machine: OnTheEnginesMachine) -> Iterator[Lent]:
     on_the_engines_machine(world.end())
 
 
-@pytest.mark.parametrize("check", conformance.checks_of(Docker(), CLOCKS | SCARCITY | RESETS), ids=str)
+@pytest.mark.parametrize(
+    "check",
+    conformance.checks_of(Docker(), CLOCK_CAPABILITIES | RESOURCE_CAPABILITIES | RESET_CAPABILITIES),
+    ids=str,
+)
 def test_it_conforms(
     check: conformance.Check,
     lent: Lent,

@@ -48,7 +48,7 @@ def dockerfile(tmp_path):
 @pytest.mark.parametrize(("rules", "ignored"), RULES)
 def test_ignored_files_are_left_out(rules, ignored, dockerfile):
     dockerfile.with_name(".dockerignore").write_text(rules)
-    selected = set(dockerignore.context_files(dockerfile))
+    selected = set(dockerignore.list_context_files(dockerfile))
     assert FILES - selected == ignored
     assert "Dockerfile" in selected
 
@@ -56,14 +56,14 @@ def test_ignored_files_are_left_out(rules, ignored, dockerfile):
 def test_the_rules_of_one_dockerfile_replace_those_of_the_directory(dockerfile):
     dockerfile.with_name(".dockerignore").write_text("b1")
     dockerfile.with_name("Dockerfile.dockerignore").write_text("b2")
-    assert FILES - set(dockerignore.context_files(dockerfile)) == {"b2"}
+    assert FILES - set(dockerignore.list_context_files(dockerfile)) == {"b2"}
 
 
 @pytest.mark.parametrize("pattern", ["[a", "!", "a\\", "[z-a]"])
 def test_a_bad_pattern_is_named_with_its_line(pattern, dockerfile):
     dockerfile.with_name(".dockerignore").write_text(f"b1\n{pattern}\n")
     with pytest.raises(SetupError, match=r"\.dockerignore, line 2"):
-        dockerignore.context_files(dockerfile)
+        dockerignore.list_context_files(dockerfile)
 
 
 def has_buildkit(docker):
@@ -85,7 +85,7 @@ def build(request, engine, monkeypatch):
     def run(dockerfile):
         with closing(Engine()) as client, monkeypatch.context() as patch:
             patch.setenv("PATH", path)
-            name = images._made_by(client, dockerfile, lambda line: None)
+            name = images._build_dockerfile(client, dockerfile, lambda line: None)
             assert IMAGE in client.image(name)["Config"]["Labels"], "`clean --machines` finds it by this"
             container = client.api.create_container(name, "none")
             exported = dockerfile.parent.with_name("export.tar")

@@ -20,7 +20,7 @@ import pytest
 
 from splitbrain.harness.worlds import SetupError
 from splitbrain.harness.worlds.docker import faults, hub, leftovers, local, supervisor
-from splitbrain.harness.worlds.docker.adopted import AdoptedCluster, Found
+from splitbrain.harness.worlds.docker.adopted import AdoptedCluster, ContainerInfo
 from splitbrain.harness.worlds.docker.engine import ADOPTED, HUB, RUN, Engine
 from splitbrain.harness.worlds.links.nft import NftablesError
 from splitbrain.harness.worlds.node import framing
@@ -52,9 +52,9 @@ class LocalEngine:
 @pytest.fixture
 def engine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> LocalEngine:
     made = LocalEngine()
-    monkeypatch.setattr(faults, "FOLDER", str(tmp_path))
+    monkeypatch.setattr(faults, "DIRECTORY", str(tmp_path))
     monkeypatch.setattr(hub, "LocalEngine", lambda: made)
-    note = faults.Note("db")
+    note = faults.FaultNote("db")
     note.write("S")
     note.close()
     return made
@@ -80,7 +80,9 @@ def test_the_hub_takes_its_rules_along_though_an_answer_is_on_its_way(last: Any)
     killed there."""
     port = [1, "02:00:00:00:00:01"]
     boot = {"op": "boot", "run": "r", "ports": [[port], [port]]}
-    frames = b"".join(framing.frame(0, json.dumps([[], json.dumps(one)]).encode()) for one in (boot, last))
+    frames = b"".join(
+        framing.encode_frame(0, json.dumps([[], json.dumps(one)]).encode()) for one in (boot, last)
+    )
     code = "from splitbrain.harness.worlds.links.nft import Nftables; print(Nftables().run('list tables'))"
     python = f'"{sys.executable}"'
     script = f'{python} -m splitbrain.harness.worlds.docker.hub >/dev/null; {python} -c "{code}"'
@@ -104,7 +106,7 @@ def test_adopted_containers_run_again_though_an_answer_is_on_its_way(
     monkeypatch.setattr(hub, "Bridge", Bridge)
     inner.send(json.dumps({"op": "boot", "run": "r", "ports": []}).encode())
     try:
-        hub._keep(control, "hub")
+        hub._serve_adopted(control, "hub")
     except (SystemExit, OSError):
         pass
     assert engine.state["Running"]
@@ -128,7 +130,7 @@ def test_adopted_containers_run_again_though_the_rules_are_gone_already(
     inner.send(json.dumps({"op": "boot", "run": "r", "ports": []}).encode())
     inner.shutdown(socket.SHUT_WR)
     try:
-        hub._keep(control, "hub")
+        hub._serve_adopted(control, "hub")
     except (SystemExit, NftablesError):
         pass
     assert engine.state["Running"]
@@ -140,8 +142,8 @@ def test_adopted_containers_run_again_though_the_rules_are_gone_already(
 def test_a_note_is_whole_over_a_longer_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The engine's times have no zeros at their end: one in ten is shorter. A container that crashed was
     noted, its restart policy brought it back, and it is killed before the harness has taken it over."""
-    monkeypatch.setattr(faults, "FOLDER", str(tmp_path))
-    note = faults.Note("db")
+    monkeypatch.setattr(faults, "DIRECTORY", str(tmp_path))
+    note = faults.FaultNote("db")
     note.write("2026-12-18T18:00:00.123456789Z")
     note.write("2026-12-18T18:00:05.12345678Z")
     assert note.read() == "2026-12-18T18:00:05.12345678Z"
@@ -175,7 +177,7 @@ class Api:
 def cluster(api: Api, own: str, tmp_path: Path) -> AdoptedCluster:
     engine: Any = SimpleNamespace(api=api, complaints=lambda what: _quiet(), url="unix://")
     made = AdoptedCluster(engine, SimpleNamespace(), own, ["n1"], tmp_path, ["db"])  # type: ignore[arg-type]
-    made._found = {"n1": Found("db", "db", "/", {})}
+    made._found = {"n1": ContainerInfo("db", "db", "/", {})}
     made._attached[HUB] = SimpleNamespace(container=own)  # type: ignore[assignment]
     return made
 
@@ -272,7 +274,7 @@ def test_a_run_that_begins_meanwhile_is_not_cleaned_away(monkeypatch: pytest.Mon
 def test_a_crash_in_the_moment_of_the_kill_is_no_refusal_and_no_kill(
     tmp_path: Path, pair: Pair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(faults, "FOLDER", str(tmp_path))
+    monkeypatch.setattr(faults, "DIRECTORY", str(tmp_path))
 
     class Crashing:
         def inspect_container(self, name: str) -> Any:
@@ -282,7 +284,7 @@ def test_a_crash_in_the_moment_of_the_kill_is_no_refusal_and_no_kill(
             raise local.EngineError(409, "container db is not running")
 
     monkeypatch.setattr(supervisor, "LocalEngine", Crashing)
-    container = supervisor._Container("db", faults.Note("db"), pair[0])
+    container = supervisor._Container("db", faults.FaultNote("db"), pair[0])
     container.handle({"op": "kill"}, [])  # `netns_node` answers this with ok
     assert not container._asked
 
@@ -303,9 +305,9 @@ def test_a_container_that_its_owner_has_removed_is_told_as_that(tmp_path: Path) 
     removed: list[str] = []
     real = Engine.__new__(Engine)
     real.api, real._errors, real.url = api, docker.errors, "unix://"
-    engine.complaints = real.complaints  # type: ignore[method-assign]
+    engine.stderr_tail = real.stderr_tail  # type: ignore[method-assign]
     engine.is_not_found = real.is_not_found  # type: ignore[method-assign]
-    engine.await_end = lambda container: None  # type: ignore[method-assign]
+    engine.await_exit = lambda container: None  # type: ignore[method-assign]
     engine.remove = lambda container: removed.append(container)  # type: ignore[method-assign]
     made._attached[HUB] = SimpleNamespace(container="a", close=lambda: None)  # type: ignore[assignment]
     try:
@@ -328,7 +330,7 @@ def test_cuts_that_outlive_their_hub_are_told(tmp_path: Path) -> None:
     made = cluster(Left(), "a", tmp_path)
     removed: list[str] = []
     engine: Any = made._engine
-    engine.await_end, engine.remove = lambda name: None, removed.append
+    engine.await_exit, engine.remove = lambda name: None, removed.append
     engine.is_not_found = lambda error: False
     made._attached[HUB] = SimpleNamespace(container="a", close=lambda: None)  # type: ignore[assignment]
     made._hub = SimpleNamespace()  # type: ignore[assignment]
@@ -351,19 +353,19 @@ def test_cleaning_does_not_wait_for_a_clock_that_went_back(monkeypatch: pytest.M
 
     monkeypatch.setattr("splitbrain.harness.worlds.docker.leftovers.time.sleep", sleep)
     engine: Any = SimpleNamespace(api=api)
-    assert leftovers._alive(engine) == set()
+    assert leftovers._find_live_runs(engine) == set()
 
 
-# --- 12. The engine is started again while a warden listens to a container
+# --- 12. The engine is started again while a supervisor listens to a container
 
 
 def test_an_end_is_told_though_the_logs_broke_off(
     tmp_path: Path, pair: Pair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(faults, "FOLDER", str(tmp_path))
+    monkeypatch.setattr(faults, "DIRECTORY", str(tmp_path))
     monkeypatch.setattr(local, "SOCKET", str(tmp_path / "s"))
     control, inner = pair
-    container = supervisor._Container("db", faults.Note("db"), control)
+    container = supervisor._Container("db", faults.FaultNote("db"), control)
     found = {"Config": {"Tty": True}, "State": {"StartedAt": "S"}}
     answer = b"HTTP/1.1 200 OK\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nab"
     with (

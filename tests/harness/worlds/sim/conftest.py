@@ -13,7 +13,7 @@ from splitbrain.harness.worlds.sim.hosts import Host
 from splitbrain.harness.worlds.sim.loop import SimulatedLoop
 from splitbrain.harness.worlds.sim.network import Network, ProcessNetwork
 from splitbrain.harness.worlds.sim.process import Process
-from splitbrain.harness.worlds.sim.sandbox import fences
+from splitbrain.harness.worlds.sim.sandbox import isolate
 
 _Result = TypeVar("_Result")
 
@@ -29,7 +29,7 @@ def simulate() -> Simulate:
 
     def run(scenario: Callable[[SimulatedLoop], Coroutine[Any, Any, _Result]]) -> _Result:
         loop = SimulatedLoop()
-        with fences(loop):
+        with isolate(loop):
             return loop.run(scenario(loop))
 
     return run
@@ -55,7 +55,7 @@ class Net:
 
     def kill(self, name: str) -> None:
         self.loop.kill(self.processes[name])
-        self.network.process_ended(self.network.hosts[name], self.processes[name])
+        self.network.close_sockets_of(self.network.hosts[name], self.processes[name])
 
     def power_off(self, name: str) -> None:
         self.loop.kill(self.processes[name])
@@ -186,7 +186,7 @@ def on_net() -> OnNet:
         departures: Mapping[tuple[str, int], Departure] | None = None,
     ) -> _Result:
         loop = SimulatedLoop()
-        with fences(loop):
+        with isolate(loop):
             return loop.run(scenario(Net(loop, departures)))
 
     return run

@@ -49,11 +49,11 @@ def test_the_rate_is_how_fast_the_monotonic_clock_goes_from_then_on(simulate: Si
     async def scenario(loop: SimulatedLoop) -> None:
         clock = Clock(loop, 0)
         await asyncio.sleep(1)
-        clock.run_at(1.5)
+        clock.set_rate(1.5)
         assert clock.monotonic_ns() == SECOND
         await asyncio.sleep(2)
         assert clock.monotonic_ns() == 4 * SECOND
-        clock.run_at(0.5)
+        clock.set_rate(0.5)
         await asyncio.sleep(2)
         assert clock.monotonic_ns() == 5 * SECOND
         assert clock.rate == 0.5
@@ -66,7 +66,7 @@ def test_the_rate_is_how_fast_the_monotonic_clock_goes_from_then_on(simulate: Si
 def test_a_clock_does_not_stand_still_or_go_back(rate: float, simulate: Simulate) -> None:
     async def scenario(loop: SimulatedLoop) -> None:
         with pytest.raises(ValueError, match="must be positive"):
-            Clock(loop, 0).run_at(rate)
+            Clock(loop, 0).set_rate(rate)
 
     simulate(scenario)
 
@@ -92,7 +92,7 @@ def test_timers_come_neither_early_nor_late_by_their_clock_whatever_its_rate_bec
         for pause_ns, changed in changes:
             await asyncio.sleep(pause_ns / SECOND)
             assert clock.monotonic_ns() >= before_ns
-            clock.run_at(changed)
+            clock.set_rate(changed)
             before_ns, rate = clock.monotonic_ns(), changed
         await asyncio.sleep(30 / rate)
         for number, delay_ns in enumerate(timers):
@@ -111,7 +111,7 @@ def test_timers_that_were_set_again_and_those_of_other_clocks_keep_their_order(s
         other.call_at(6 * SECOND, lambda: fired.append((loop.time(), "other")))
         cancelled = fast.call_at(8 * SECOND, lambda: fired.append((loop.time(), "cancelled")))
         await asyncio.sleep(2)
-        fast.run_at(2.0)
+        fast.set_rate(2.0)
         cancelled.cancel()
         await asyncio.sleep(10)
 
@@ -131,7 +131,7 @@ def test_a_timer_belongs_to_the_process_that_set_it_also_after_the_rate_has_chan
 
         clock, process = Clock(loop, 0), Process("n1", 1)
         await loop.start(process, main())
-        clock.run_at(1.5)
+        clock.set_rate(1.5)
         await asyncio.sleep(5)
         assert ran == [process]
         loop.kill(process)
@@ -145,7 +145,7 @@ def test_a_timer_belongs_to_the_process_that_set_it_also_after_the_rate_has_chan
 def test_sleeping_goes_by_the_nodes_clock_and_a_cancelled_sleep_leaves_no_timer(simulate: Simulate) -> None:
     async def scenario(loop: SimulatedLoop) -> None:
         clock = Clock(loop, 0)
-        clock.run_at(0.5)
+        clock.set_rate(0.5)
         await clock.sleep(SECOND)
         assert loop.now_ns == 2 * SECOND
         sleep = asyncio.create_task(clock.sleep(SECOND))

@@ -11,7 +11,7 @@ import pytest
 
 from splitbrain.harness.worlds import CAPABILITIES, Link, Shape, Skew, conformance
 from splitbrain.harness.worlds.conformance import suite
-from splitbrain.harness.worlds.resources import SCARCITY
+from splitbrain.harness.worlds.resources import RESOURCE_CAPABILITIES
 from splitbrain.harness.worlds.sim import Sim
 from splitbrain.harness.worlds.sim.cluster import SimCluster
 from splitbrain.harness.worlds.sim.probe import ARGV
@@ -24,7 +24,7 @@ def test_it_conforms(check: conformance.Check, tmp_path: Path) -> None:
 
 
 def test_it_can_do_everything_but_what_needs_a_real_machine() -> None:
-    of_kernels = {"jitter", "corruption", "bandwidth", "protocols", "clock reading", *SCARCITY}
+    of_kernels = {"jitter", "corruption", "bandwidth", "protocols", "clock reading", *RESOURCE_CAPABILITIES}
     assert CAPABILITIES.keys() - Sim.capabilities == {"commands", "clients", "users"} | of_kernels
 
 

@@ -141,7 +141,7 @@ def test_a_deadlock_says_who_waits_for_what(simulate: Simulate) -> None:
 def test_a_moment_that_never_ends_is_a_livelock(
     way: str, simulate: Simulate, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(loop_module, "LOOK_CALLBACKS", 100)
+    monkeypatch.setattr(loop_module, "CHECK_CALLBACKS", 100)
     monkeypatch.setattr(loop_module, "LIVELOCK_CALLBACKS", 1000)
 
     async def scenario(loop: SimulatedLoop) -> None:
@@ -164,7 +164,7 @@ def test_a_moment_that_never_ends_is_a_livelock(
 def test_a_long_run_that_makes_progress_is_no_livelock(
     simulate: Simulate, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(loop_module, "LOOK_CALLBACKS", 10)
+    monkeypatch.setattr(loop_module, "CHECK_CALLBACKS", 10)
     monkeypatch.setattr(loop_module, "LIVELOCK_CALLBACKS", 100)
 
     async def scenario(loop: SimulatedLoop) -> None:
@@ -664,7 +664,7 @@ def test_the_trace_tells_runs_apart(simulate: Simulate) -> None:
 def test_the_collector_runs_at_fixed_numbers_of_callbacks_and_is_left_as_it_was(
     simulate: Simulate, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(loop_module, "LOOK_CALLBACKS", 50)
+    monkeypatch.setattr(loop_module, "CHECK_CALLBACKS", 50)
 
     class Cycle:
         def __init__(self, loop: SimulatedLoop) -> None:

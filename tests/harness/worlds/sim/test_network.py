@@ -293,7 +293,7 @@ def test_picked_ports_come_round_again_and_pass_over_those_in_use() -> None:
     host = Host("n1", "10.0.0.1", 1)
     low, high = EPHEMERAL_PORTS
     host.listeners[low + 1] = host.sockets[low + 2] = None  # type: ignore[assignment]
-    picked = [host.ephemeral_port() for _ in range(high - low)]
+    picked = [host.allocate_port() for _ in range(high - low)]
     assert picked[:2] == [low, low + 3]
     assert picked[-1] == low
     assert set(picked) == set(range(low, high + 1)) - {low + 1, low + 2}

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from splitbrain.harness.worlds import ORDINARY, Shape
 from splitbrain.harness.worlds.sim.departures import Departure, Departures
-from splitbrain.harness.worlds.sim.randomness import Stream
+from splitbrain.harness.worlds.sim.randomness import RandomStream
 
 SEEDS = st.integers(0, 2**64)
 POSITIONS = st.integers(0, 2**60)
@@ -21,7 +21,7 @@ POSITIONS = st.integers(0, 2**60)
 def test_a_draw_is_a_function_of_seed_purpose_and_position(
     seed: int, position: int, draw: int, limit: int
 ) -> None:
-    stream, again = Stream(seed, "purpose"), Stream(seed, "purpose")
+    stream, again = RandomStream(seed, "purpose"), RandomStream(seed, "purpose")
     again.bits(position + 1)
     assert stream.bits(position, draw) == again.bits(position, draw)
     assert 0 <= stream.bits(position, draw) < 2**64
@@ -31,15 +31,15 @@ def test_a_draw_is_a_function_of_seed_purpose_and_position(
 
 @given(seed=SEEDS, position=POSITIONS)
 def test_draws_of_other_seeds_purposes_positions_and_numbers_are_others(seed: int, position: int) -> None:
-    stream = Stream(seed, "purpose")
+    stream = RandomStream(seed, "purpose")
     drawn = {stream.bits(position, draw) for draw in range(8)}
     drawn |= {stream.bits(position + 1, draw) for draw in range(8)}
-    drawn |= {Stream(seed + 1, "purpose").bits(position), Stream(seed, "another").bits(position)}
+    drawn |= {RandomStream(seed + 1, "purpose").bits(position), RandomStream(seed, "another").bits(position)}
     assert len(drawn) == 18
 
 
 def test_draws_are_spread_evenly() -> None:
-    stream = Stream(7, "dice")
+    stream = RandomStream(7, "dice")
     throws = [stream.below(6, position) for position in range(60_000)]
     expected = 10_000
     chi_squared = sum((throws.count(face) - expected) ** 2 / expected for face in range(6))

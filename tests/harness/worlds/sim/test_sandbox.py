@@ -24,14 +24,14 @@ import pytest
 
 from splitbrain.harness.worlds.sim.loop import NotSimulated, SimulatedLoop
 from splitbrain.harness.worlds.sim.process import Process
-from splitbrain.harness.worlds.sim.sandbox import FENCED, fences
+from splitbrain.harness.worlds.sim.sandbox import REFUSED, isolate
 
 if TYPE_CHECKING:
     from tests.harness.worlds.sim.conftest import Simulate
 
 REPLACED = [
     pytest.param(holder, name, id=f"{holder.__name__}.{name}")
-    for holder, names in FENCED.values()
+    for holder, names in REFUSED.values()
     for name in names
     if hasattr(holder, name)
 ]
@@ -175,7 +175,7 @@ def test_the_harness_may_do_all_of_it_also_in_the_middle_of_a_processs_callback(
 
     async def scenario(loop: SimulatedLoop) -> None:
         async def main() -> None:
-            with loop.outside():
+            with loop.as_harness():
                 all_of_it(loop)
             assert loop.running is process
 
@@ -390,7 +390,7 @@ def test_log_records_have_the_nodes_time(simulate: Simulate, caplog: pytest.LogC
 def test_the_fences_are_taken_down_again(simulate: Simulate) -> None:
     before = {
         name: getattr(holder, name)
-        for holder, names in FENCED.values()
+        for holder, names in REFUSED.values()
         for name in names
         if hasattr(holder, name)
     }
@@ -398,7 +398,7 @@ def test_the_fences_are_taken_down_again(simulate: Simulate) -> None:
         in_a_process(simulate, lambda: time.sleep(1))
     after = {
         name: getattr(holder, name)
-        for holder, names in FENCED.values()
+        for holder, names in REFUSED.values()
         for name in names
         if hasattr(holder, name)
     }
@@ -411,8 +411,8 @@ def test_the_fences_are_taken_down_again(simulate: Simulate) -> None:
 
 def test_there_is_one_simulation_at_a_time() -> None:
     loop = SimulatedLoop()
-    with fences(loop):
-        with pytest.raises(RuntimeError, match="one simulation at a time"), fences(loop):
+    with isolate(loop):
+        with pytest.raises(RuntimeError, match="one simulation at a time"), isolate(loop):
             pass
         assert time.sleep is not None
     loop.close()

@@ -197,7 +197,7 @@ def test_a_host_that_is_gone_for_good_is_no_crash_of_the_system(
     for module, name in (
         (watchdog, "GONE_SECONDS"),
         (watchdog, "SILENT_SECONDS"),
-        (connection, "_AGAIN_SECONDS"),
+        (connection, "_RECONNECT_SECONDS"),
     ):
         monkeypatch.setattr(module, name, 2.0)
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.worlds import conformance
-from splitbrain.harness.worlds.real.disk_faults import DISKS
+from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES
 from splitbrain.harness.worlds.ssh.cluster import CAPABILITIES
 from tests.harness.worlds.lent import Lent
 from tests.harness.worlds.ssh.conftest import Run, world
@@ -19,13 +19,17 @@ from tests.harness.worlds.ssh.lab import Lab
 def with_disks(lab: Lab, lent: Lent, run: Run) -> Iterator[Lent]:
     run(lent.end())  # a host has one run at a time
     there = world(lab.config)
-    there.needed = DISKS
+    there.needed = DISK_CAPABILITIES
     made = Lent(there)
     yield made
     run(made.end())
 
 
-CHECKS = [one for one in conformance.CHECKS if one.needs <= CAPABILITIES | DISKS and one.needs & DISKS]
+CHECKS = [
+    one
+    for one in conformance.CHECKS
+    if one.needs <= CAPABILITIES | DISK_CAPABILITIES and one.needs & DISK_CAPABILITIES
+]
 
 
 @pytest.mark.nightly  # CI has a power cut on a host that has only iptables (test_lacking.py)

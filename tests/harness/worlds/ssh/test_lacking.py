@@ -177,9 +177,9 @@ def test_a_cut_that_iptables_refuse_has_changed_nothing(monkeypatch: pytest.Monk
         rules[command[0]] = text
 
     monkeypatch.setattr(iptables, "_call", call)
-    monkeypatch.setattr(iptables, "_works", lambda program, table: True)
+    monkeypatch.setattr(iptables, "_is_usable", lambda program, table: True)
     ports = range(2200, 2220)  # as vagrant forwards them: a rule takes fifteen
-    chains = firewall._Chains("run", ports)
+    chains = firewall._IptablesFirewall("run", ports)
     chains.drop(["192.0.2.1"])
     before = dict(rules)
     with pytest.raises(OSError, match="refused"):

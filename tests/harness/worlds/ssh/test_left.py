@@ -125,7 +125,7 @@ def test_hosts_that_are_named_are_cleaned_alone_and_a_mount_point_is_emptied(lab
 
 def test_one_that_is_killed_before_its_first_word_leaves_no_process(lab: Lab, free: None, run: Run) -> None:
     async def main() -> None:
-        begun = program.Program(Remote("n1", hosts.read(str(lab.config))[0]))
+        begun = program.RemoteProgram(Remote("n1", hosts.read(str(lab.config))[0]))
         await until(lambda: lab.on("web1", "pgrep python") != "")
         begun._remote.close()
 
@@ -136,10 +136,10 @@ def test_one_that_is_killed_before_its_first_word_leaves_no_process(lab: Lab, fr
 def test_an_upload_whose_harness_has_no_power_any_more_keeps_nobody_out(
     lab: Lab, opened: Callable[..., None], run: Run
 ) -> None:
-    begun: list[program.Program] = []
+    begun: list[program.RemoteProgram] = []
 
     async def main() -> None:
-        upload = program.Program(Remote("n1", hosts.read(str(lab.config))[0]))
+        upload = program.RemoteProgram(Remote("n1", hosts.read(str(lab.config))[0]))
         begun.append(upload)
         upload.write(repr(BOOT).encode() + b"\n")
         upload.hear_first()
@@ -213,7 +213,7 @@ def test_a_system_that_leaves_many_files_is_no_lost_connection(
 ) -> None:
     monkeypatch.setattr(watchdog, "SILENT_SECONDS", 2.5)  # of the harness: fewer files will do
     noted: list[str] = []
-    monkeypatch.setattr(SshCluster, "_note", lambda cluster, line: noted.append(line))
+    monkeypatch.setattr(SshCluster, "_log", lambda cluster, line: noted.append(line))
 
     async def body(cluster: SshCluster) -> None:
         fill = ["sh", "-c", "cd data && seq 400000 | xargs touch"]

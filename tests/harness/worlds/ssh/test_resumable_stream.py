@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.worlds.ssh.resumable_stream import Lasting
+from splitbrain.harness.worlds.ssh.resumable_stream import ResumableStream
 
 STEPS = st.lists(
     st.one_of(
@@ -22,7 +22,7 @@ class Pair:
     """Two ends, and what is on the way between them."""
 
     def __init__(self) -> None:
-        self.ends = (Lasting(), Lasting())
+        self.ends = (ResumableStream(), ResumableStream())
         self.way = [b"", b""]
         """What each has written to the connection, and the other not read."""
         self.sent = [b"", b""]
@@ -62,7 +62,7 @@ def test_everything_arrives_once_and_in_order(steps: list[tuple[str, int, bytes 
             case ("carry", end, count) if isinstance(count, int):
                 pair.carry(end, count)
             case ("sign", end):
-                pair.ends[end].give_sign()
+                pair.ends[end].send_heartbeat()
             case _:
                 pair.connect()
         for end in (0, 1):
@@ -79,7 +79,7 @@ def test_what_has_arrived_is_not_kept() -> None:
     pair.ends[0].send(b"x" * 100_000)
     pair.carry_all()
     assert pair.ends[0].waiting == 100_000
-    pair.ends[1].give_sign()
+    pair.ends[1].send_heartbeat()
     pair.carry_all()
     assert pair.ends[0].waiting == 0
 

@@ -13,11 +13,11 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.worlds import SetupError, conformance, linux
-from splitbrain.harness.worlds.links.reset import RESETS
+from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
 from splitbrain.harness.worlds.netns.cluster import Netns
-from splitbrain.harness.worlds.real.cluster import CLOCKS
+from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
 from splitbrain.harness.worlds.ssh import hosts
-from splitbrain.harness.worlds.ssh.cluster import CAPABILITIES, SHAPES, SshCluster
+from splitbrain.harness.worlds.ssh.cluster import CAPABILITIES, SHAPE_CAPABILITIES, SshCluster
 from tests.harness.worlds.lent import Lent
 from tests.harness.worlds.ssh.conftest import Run, until, world
 from tests.harness.worlds.ssh.lab import STRANGER, USER, Lab
@@ -25,7 +25,11 @@ from tests.harness.worlds.ssh.lab import STRANGER, USER, Lab
 ROOT = Path(__file__).parents[4]
 
 
-CHECKS = [one for one in conformance.CHECKS if one.needs <= CAPABILITIES | SHAPES | CLOCKS | RESETS]
+CHECKS = [
+    one
+    for one in conformance.CHECKS
+    if one.needs <= CAPABILITIES | SHAPE_CAPABILITIES | CLOCK_CAPABILITIES | RESET_CAPABILITIES
+]
 """Every kernel has something that shapes links: here it is netfilter's queues, or netem."""
 
 
@@ -42,7 +46,7 @@ def test_it_ends_as_it_must(check: conformance.Check, lab: Lab, free: None, run:
 def test_what_shapes_links_is_known_before_a_run(lab: Lab, run: Run) -> None:
     async def ask() -> None:
         there = world(lab.config)
-        assert there.besides() >= SHAPES | CLOCKS | RESETS
+        assert there.besides() >= SHAPE_CAPABILITIES | CLOCK_CAPABILITIES | RESET_CAPABILITIES
         netem = Netns().shaped_by() == "netem"
         assert there.shaped_by() == (
             "netem" if netem else "netfilter's queues, since the kernel has no netem"

@@ -16,12 +16,17 @@ from typing import Any
 import pytest
 
 from splitbrain.harness.worlds import SetupError, Skew, conformance
-from splitbrain.harness.worlds.links.reset import RESETS
-from splitbrain.harness.worlds.real.cluster import CLOCKS
-from splitbrain.harness.worlds.real.disk_faults import DISKS
+from splitbrain.harness.worlds.links.reset import RESET_CAPABILITIES
+from splitbrain.harness.worlds.real.cluster import CLOCK_CAPABILITIES
+from splitbrain.harness.worlds.real.disk_faults import DISK_CAPABILITIES
 from splitbrain.harness.worlds.ssh import connection, program, watchdog
 from splitbrain.harness.worlds.ssh import upload as delivery
-from splitbrain.harness.worlds.ssh.cluster import CAPABILITIES, OWN_CLOCKS, SHAPES, Ssh
+from splitbrain.harness.worlds.ssh.cluster import (
+    CAPABILITIES,
+    HOST_CLOCK_CAPABILITIES,
+    SHAPE_CAPABILITIES,
+    Ssh,
+)
 from tests.harness.worlds.lent import Lent
 from tests.harness.worlds.virtual_machine import VirtualMachines
 from tests.support.privileges import require_root
@@ -49,7 +54,7 @@ def slow_machines(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(conformance.suite, "NOTHING_MS", 5.0)
     monkeypatch.setattr(program, "ANSWER_SECONDS", 600.0)
     monkeypatch.setattr(connection, "CONNECT_SECONDS", 100.0)
-    monkeypatch.setattr(connection, "_AGAIN_SECONDS", 50.0)
+    monkeypatch.setattr(connection, "_RECONNECT_SECONDS", 50.0)
 
 
 @pytest.fixture(scope="module")
@@ -71,13 +76,17 @@ def world(machines: VirtualMachines) -> Ssh:
     return made
 
 
-BESIDES = SHAPES | DISKS | RESETS
+BESIDES = SHAPE_CAPABILITIES | DISK_CAPABILITIES | RESET_CAPABILITIES
 """What Debian's kernels can do besides clocks, also those for clouds."""
-CHECKS = [one for one in conformance.CHECKS if one.needs <= CAPABILITIES | SHAPES | RESETS | CLOCKS]
+CHECKS = [
+    one
+    for one in conformance.CHECKS
+    if one.needs <= CAPABILITIES | SHAPE_CAPABILITIES | RESET_CAPABILITIES | CLOCK_CAPABILITIES
+]
 
 
 def test_what_a_kernel_can_do_is_known_before_a_run(machines: VirtualMachines) -> None:
-    assert world(machines).besides() == BESIDES | CLOCKS
+    assert world(machines).besides() == BESIDES | CLOCK_CAPABILITIES
 
 
 @pytest.mark.parametrize("check", CHECKS, ids=str)
@@ -116,7 +125,7 @@ def test_a_machines_own_clock_is_set_off_and_right_again_at_the_end(
         assert abs(off("n1") - before["n1"]) < 60.0
 
     runner.run(lent.end())
-    assert there.besides() == BESIDES | OWN_CLOCKS
+    assert there.besides() == BESIDES | HOST_CLOCK_CAPABILITIES
     runner.run(scenario())
 
 
@@ -200,12 +209,12 @@ def test_namespaces_have_their_links_shaped_by_netem_where_the_kernel_has_it(
 ) -> None:
     async def scenario() -> None:
         cluster: Any = await lent.open(("n1", "n2", "n3"), tmp_path)
-        netlink = delivery.module("pyroute2", cluster._machines["n1"].kind)
+        netlink = delivery.client_directory("pyroute2", cluster._machines["n1"].kind)
         assert netlink is not None
         await cluster.write("n1", "netlink", netlink.packed())
         home = cluster.home("n1")
         (await cluster.run("n1", ["tar", "-xzf", f"{home}/netlink", f"--directory={home}"], 100)).check()
-        path = f"PYTHONPATH={delivery.harness().path}:{home}"
+        path = f"PYTHONPATH={delivery.harness_directory().path}:{home}"
         done = await cluster.run("n1", ["env", path, "python3", "-c", NAMESPACES, f"{home}/data"], 900)
         assert (done.returncode, done.stdout) == (0, b"netem\n"), done.stderr.decode()[-2000:]
         await cluster.close()
