@@ -38,7 +38,7 @@ class ResourceLimits:
 
     def __post_init__(self) -> None:
         if not 0.0 < self.processor <= 1.0:
-            raise ValueError(f"processor is a share of all time, not {self.processor:g}")
+            raise ValueError(f"processor must be above 0 and at most 1, not {self.processor:g}")
         if (self.memory_mb or 0.0) < 0.0 or (self.descriptors or 0) < 0:
             raise ValueError("memory_mb and descriptors must not be negative")
 

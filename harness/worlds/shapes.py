@@ -60,9 +60,9 @@ class Shape:
             )
         for name in ("delay_ms_max", "latency_ms", "jitter_ms"):
             if getattr(self, name) < 0.0:
-                raise ValueError(f"{name} is how much later, not {getattr(self, name):g}")
+                raise ValueError(f"{name} must be 0 or more, not {getattr(self, name):g}")
         if self.rate_kbit < 0.0:
-            raise ValueError(f"rate_kbit is how much passes in a second, not {self.rate_kbit:g}")
+            raise ValueError(f"rate_kbit must be 0 or more, not {self.rate_kbit:g}")
         if self.protocol and self.protocol not in PROTOCOLS:
             raise ValueError(f"protocol is {' or '.join(PROTOCOLS)}, not {self.protocol!r}")
 

@@ -30,11 +30,13 @@ class Skew:
     def __post_init__(self) -> None:
         for name in ("offset", "strobe"):
             if not abs(getattr(self, name)) <= OFFSET_SECONDS_MAX:
-                raise ValueError(f"{name} is up to {OFFSET_SECONDS_MAX:g} s, not {getattr(self, name):g}")
+                raise ValueError(
+                    f"{name} must be at most {OFFSET_SECONDS_MAX:g} s, not {getattr(self, name):g}"
+                )
         if not -1.0 < self.drift <= 100.0:
-            raise ValueError(f"drift is more than -1 and up to 100 s in a second, not {self.drift:g}")
+            raise ValueError(f"drift must be above -1 and at most 100 s per second, not {self.drift:g}")
         if not self.rate > 0.0:
-            raise ValueError(f"rate is positive, as no clock stands still, not {self.rate:g}")
+            raise ValueError(f"rate is positive for every clock, not {self.rate:g}")
         if not 1e-6 <= self.period <= OFFSET_SECONDS_MAX and (self.strobe or self.period):
             raise ValueError(f"a strobe needs a period of 1e-06 s or more, not {self.period:g}")
 

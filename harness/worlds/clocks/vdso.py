@@ -146,11 +146,11 @@ def _read_ptrace_scope() -> int:
 def _permission_error(error: OSError) -> ClockUnsupported:
     if (scope := _read_ptrace_scope()) > 1:
         remedy = f"kernel.yama.ptrace_scope is {scope}: sudo sysctl kernel.yama.ptrace_scope=1" + (
-            ", after a restart without it" if scope == 3 else ""
+            ", after a reboot without that setting" if scope == 3 else ""
         )
     else:
         remedy = "a container's seccomp profile may forbid ptrace: --security-opt seccomp=unconfined"
-    return ClockUnsupported(f"the kernel lets nobody change another process ({error.strerror}); {remedy}")
+    return ClockUnsupported(f"the kernel does not permit ptrace ({error.strerror}); {remedy}")
 
 
 def _find_vdso(process: int) -> int:

@@ -117,7 +117,7 @@ async def a_shape_changes_what_goes_over_the_named_directions_and_no_other(probe
     counts = await _count_arrivals(probes, "b")
     some = counts.pop(("n3", "n1"))
     assert 0 < some < DATAGRAMS
-    assert set(counts.values()) == {DATAGRAMS}, "all other links are ordinary again"
+    assert set(counts.values()) == {DATAGRAMS}, "the earlier shapes must be removed"
     await probes.cluster.shape({})
     assert await _count_arrivals(probes, "c") == dict.fromkeys(ALL_LINKS, DATAGRAMS)
 

@@ -25,10 +25,10 @@ async def a_node_without_power_says_nothing_until_it_is_started_again(probes: Pr
     async with probes.stream("n1") as (reader, _):
         await probes.cluster.power_off("n1")
         assert not probes.cluster.running("n1")
-        assert await probes.is_silent("n1"), "a machine that is off refuses nothing"
+        assert await probes.is_silent("n1"), "a node without power must not refuse connections"
         ending = asyncio.ensure_future(reader.read())
         done, _ = await asyncio.wait([ending], timeout=suite.SILENCE_SECONDS)
-        assert not done, "a machine that is off ends no stream"
+        assert not done, "a node without power must not close connections"
         ending.cancel()
     assert [(record.node, record.expected) for record in probes.cluster.exits] == [("n1", True)]
     await probes.cluster.power_off("n1")
@@ -52,7 +52,7 @@ async def a_power_cut_leaves_what_was_synced_and_loses_some_of_what_was_not(prob
         left = await probes.ask("n1", "read") or ""
         assert left.startswith(kept), "synced data are gone"
         lost += left != kept + "unsynced"
-    assert lost, "a power cut that loses nothing is a kill"
+    assert lost, "no power cut lost any unsynced data"
 
 
 # --- Crash points
@@ -76,16 +76,16 @@ async def _crash_during_sync(probes: Probes, step: CrashStep) -> str:
     """Append "y" and sync it with a crash point at `step`. Return what is left of the "y" after a restart."""
     sprung = asyncio.Event()
     await probes.ask("n1", "append", "x")
-    assert await probes.ask("n1", "sync") is None, "a trap springs once"
+    assert await probes.ask("n1", "sync") is None, "a crash point must trigger only once"
     before = await probes.ask("n1", "read")
     await probes.cluster.set_trap("n1", step, "any", sprung.set)
     await probes.ask("n1", "append", "y")
-    assert not sprung.is_set(), "writing is no step before it is flushed"
+    assert not sprung.is_set(), "a write without a sync must not trigger a crash point"
     async with probes.stream("n1") as stream:
         answer = asyncio.ensure_future(exchange(*stream, "sync"))
         async with asyncio.timeout(suite.PATIENCE_SECONDS):
             await sprung.wait()
-        assert step == "sent" or not answer.done(), "who waits for the flush is not answered before it"
+        assert step == "sent" or not answer.done(), "the sync returned before the crash point triggered"
         answer.cancel()
     assert not probes.cluster.running("n1")
     await probes.start("n1")
@@ -104,7 +104,7 @@ async def a_trap_silences_its_node_before_anybody_hears_it_end(probes: Probes) -
         async with asyncio.timeout(suite.PATIENCE_SECONDS):
             await sprung.wait()
         done, _ = await asyncio.wait([answer], timeout=suite.SILENCE_SECONDS)
-        assert not done, "a machine that is off ends no stream"
+        assert not done, "a node without power must not close connections"
         answer.cancel()
     assert await probes.is_silent("n1")
 
@@ -280,7 +280,7 @@ async def a_slow_disk_takes_its_time_now_and_then(probes: Probes) -> None:
 @check("rotten disk")
 async def rot_changes_what_is_safe_on_the_disk_and_says_what(probes: Probes) -> None:
     await probes.start("n1")
-    assert await probes.cluster.rot("n1", "any") is None, "there is nothing yet"
+    assert await probes.cluster.rot("n1", "any") is None, "an empty disk has nothing to corrupt"
     text = "0123456789" * 10
     await probes.ask("n1", "append", text)
     assert await probes.ask("n1", "sync") is None
@@ -289,14 +289,14 @@ async def rot_changes_what_is_safe_on_the_disk_and_says_what(probes: Probes) -> 
     await probes.cluster.kill("n1")
     await probes.start("n1")
     left = await probes.ask("n1", "read")
-    assert left != text, f"it says {description}, and nothing has changed"
+    assert left != text, f"the world reports {description}, but the file is unchanged"
     assert len(left) == len(text)
 
 
 @check("misdirected disk")
 async def a_misdirected_sector_is_found_elsewhere_and_not_in_its_place(probes: Probes) -> None:
     await probes.start("n1")
-    assert await probes.cluster.misdirect("n1", "any") is None, "there is nothing yet"
+    assert await probes.cluster.misdirect("n1", "any") is None, "an empty disk has nothing to corrupt"
     text = "".join(f"{number:08}" for number in range(2048))
     await probes.ask("n1", "append", text)
     assert await probes.ask("n1", "sync") is None
@@ -306,7 +306,7 @@ async def a_misdirected_sector_is_found_elsewhere_and_not_in_its_place(probes: P
     await probes.start("n1")
     left = await probes.ask("n1", "read")
     assert len(left) == len(text)
-    assert left.count("\0") >= 512, f"it says {description}, and nothing is missing"
+    assert left.count("\0") >= 512, f"the world reports {description}, but no sector is zeroed"
     there = [left[at : at + 8] for at in range(0, len(left), 8)]
     moved = [at for at, number in enumerate(there) if "\0" not in number and int(number) != at]
-    assert len(moved) >= 64, f"it says {description}, and nothing is elsewhere"
+    assert len(moved) >= 64, f"the world reports {description}, but no sector has moved"

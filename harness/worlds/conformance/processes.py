@@ -37,7 +37,7 @@ async def a_started_process_serves_clients_and_has_its_environment(probes: Probe
     for node in NODES:
         assert probes.cluster.running(node)
         assert await probes.ask(node, "environment", "PROBE_OF") == node
-        assert await probes.ask(node, "environment", "PATH"), "the harness's environment must be below it"
+        assert await probes.ask(node, "environment", "PATH"), "the harness's environment must be inherited"
 
 
 @check()
@@ -271,7 +271,7 @@ async def _count_forks(probes: Probes) -> int:
 async def _await_more_forks(probes: Probes, forks: int) -> None:
     deadline = asyncio.get_running_loop().time() + suite.PATIENCE_SECONDS
     while await _count_forks(probes) <= forks:
-        assert asyncio.get_running_loop().time() < deadline, "it did not run away"
+        assert asyncio.get_running_loop().time() < deadline, "the runaway process has stopped forking"
 
 
 @check("kill")

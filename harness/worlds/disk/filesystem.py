@@ -61,7 +61,7 @@ class _File:
         if self.number == fuse.ROOT:
             return "."
         if not self.names:
-            raise OSError(errno.ESTALE, "it has no name any more")
+            raise OSError(errno.ESTALE, "the file was deleted")
         directory, name = self.names[0]
         return f"{directory.path()}/{name}"
 
@@ -154,7 +154,7 @@ class FileSystem:
         try:
             return self._files[node]
         except KeyError:
-            raise OSError(errno.ESTALE, "it is gone for good") from None
+            raise OSError(errno.ESTALE, "the file was deleted") from None
 
     def _forget_nodes(self) -> None:
         """Invalidate all FUSE node ids except the root's."""
@@ -308,7 +308,7 @@ class FileSystem:
 
     def _rename_with_flags(self, request: Request) -> bytes:
         if _RENAME2.unpack_from(request.body)[1]:
-            raise OSError(errno.EINVAL, "exchanging names, or only if there is none")
+            raise OSError(errno.EINVAL, "rename flags are not supported")
         return self._rename(request, _RENAME2.size)
 
     # --- Files
@@ -372,7 +372,7 @@ class FileSystem:
         offset, length, mode = _ALLOCATE.unpack_from(request.body)
         file = self._get_file(request.node)
         if mode:
-            raise OSError(errno.EOPNOTSUPP, "holes, and room beyond the end")
+            raise OSError(errno.EOPNOTSUPP, "fallocate modes are not supported")
         if os.fstat(file.handle).st_size < offset + length:
             file.content.resize(file.handle, offset + length)
             os.ftruncate(file.handle, offset + length)

@@ -161,7 +161,7 @@ class AdoptedCluster(ContainerCluster):
             dial_guard.release(f"{address}.")
         for attached in self._attached.values():
             attached.close()
-        with self._engine.translate_errors("remove what the run had (splitbrain clean --machines will)"):
+        with self._engine.translate_errors("remove the run's containers (splitbrain clean --machines will)"):
             for role, attached in self._attached.items():
                 if role != HUB:
                     self._engine.await_removal(attached.container)
@@ -254,7 +254,7 @@ class AdoptedCluster(ContainerCluster):
         await self._request_hub({"op": "found", "node": self._index[node], "pid": pid})
 
     def _inspect(self, node: str) -> Any:
-        with self._engine.translate_errors(f"tell how the container {self._found[node].name} is"):
+        with self._engine.translate_errors(f"inspect the container {self._found[node].name}"):
             return self._engine.api.inspect_container(self._found[node].id)
 
     def _handle_exit(self, record: Exit) -> None:
@@ -338,7 +338,7 @@ def find_containers(engine: Engine, names: Sequence[str]) -> tuple[list[Containe
     for i, one in enumerate(found):
         for other in found[:i]:
             for network in one.networks.keys() & other.networks.keys():
-                with engine.translate_errors(f"tell what the network {one.networks[network]} is"):
+                with engine.translate_errors(f"inspect the network {one.networks[network]}"):
                     driver = engine.api.inspect_network(network)["Driver"]
                 if driver != "bridge":
                     raise SetupError(

@@ -165,7 +165,9 @@ class Docker:
             return json.loads(hub.read_line())
         except EOFError:
             stderr = hub.stderr_tail.decode(errors="replace").strip()
-            raise SetupError(f"nobody tells what can be done at {engine.url}: {stderr}") from None
+            raise SetupError(
+                f"cannot detect which faults the Docker engine at {engine.url} supports: {stderr}"
+            ) from None
         finally:
             hub.end()
             engine.await_removal(hub.container)
@@ -340,7 +342,7 @@ class DockerCluster(ContainerCluster):
             dial_guard.release(self._addresses)
         for attached in self._attached.values():
             attached.close()
-        with self._engine.translate_errors("remove what the run had (splitbrain clean --machines will)"):
+        with self._engine.translate_errors("remove the run's containers (splitbrain clean --machines will)"):
             for attached in self._attached.values():
                 self._engine.await_removal(attached.container)
             if self._addresses:

@@ -79,7 +79,7 @@ class Engine:
     def _check_platform(self) -> None:
         """Raise SetupError unless the engine has this machine's OS and architecture, which the bundle
         requires."""
-        with self.translate_errors("tell what it is"):
+        with self.translate_errors("report its version"):
             there = self.api.version()
         here = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
         if (there["Os"], there["Arch"]) != (platform.system().lower(), here):

@@ -150,7 +150,7 @@ def _convert_http_errors() -> Iterator[None]:
     try:
         yield
     except http.client.HTTPException as error:
-        raise ConnectionResetError(f"the engine broke off: {error!r}") from error
+        raise ConnectionResetError(f"the engine closed the connection: {error!r}") from error
 
 
 class _Connection(http.client.HTTPConnection):

@@ -62,7 +62,7 @@ class ContainerCluster(DiskFaultCluster):
             for node in self.nodes:
                 (self._directory / node).mkdir(parents=True, exist_ok=True)
         except OSError as error:
-            raise SetupError(f"no logs can be kept in {self._directory}: {error}") from error
+            raise SetupError(f"logs cannot be written to {self._directory}: {error}") from error
 
     async def _open_hub(self, *arguments: str, labels: Mapping[str, str] | None = None, **host: Any) -> None:
         """Start the hub. It must be the first container, because `clean` takes a run without a hub for

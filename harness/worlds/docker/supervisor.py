@@ -155,7 +155,7 @@ class _Container:
             for data in self._engine.logs(self._name, terminal=terminal, since=self._ended_at):
                 _write(log, data)
         except (EngineError, OSError) as error:
-            _write(log, f"(nothing can be heard of this container: {error})\n".encode())
+            _write(log, f"(the container's output cannot be read: {error})\n".encode())
         self._ended_at = f"{time.time():.9f}"
         status = self._await_status(end)
         os.close(log)

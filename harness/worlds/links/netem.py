@@ -139,7 +139,7 @@ def _netem_arguments(shape: Shape) -> str:
         arguments += f" corrupt {shape.corrupted:.4%}"
     late = shape.late if shape.delay_ms_max else 0.0
     if (shape.rate_kbit or shape.jitter_ms) and (late or shape.twice):
-        raise OSError("netem lets nothing overtake where a link has a rate, or jitter in order")
+        raise OSError("netem cannot combine late or duplicated packets with a rate limit or jitter")
     if late:
         # netem accepts a distribution table only with a nonzero delay.
         deviation = shape.delay_ms_max / _DEVIATIONS

@@ -109,9 +109,9 @@ def _raise_on_error(response: bytes) -> None:
     """Raise OSError if the netlink response reports an error."""
     (code,) = struct.unpack_from("=i", response, _HEADER.size)
     if -code == errno.EOPNOTSUPP:
-        raise OSError(-code, "this kernel resets no streams: it was built without INET_DIAG_DESTROY")
+        raise OSError(-code, "this kernel cannot reset connections: it was built without INET_DIAG_DESTROY")
     if code:
-        raise OSError(-code, f"the kernel refuses to reset streams: {os.strerror(-code)}")
+        raise OSError(-code, f"the kernel refuses to reset connections: {os.strerror(-code)}")
 
 
 def _pack_address(address: str) -> bytes:

@@ -303,7 +303,7 @@ class _Node:
 
     def _signal_all(self, signum: signal.Signals) -> None:
         if os.getpid() != 1:
-            raise Refused("this process has no pid namespace of its own: all would be the whole machine")
+            raise Refused("this process has no pid namespace of its own: it would signal the whole machine")
         try:
             os.kill(-1, signum)
         except ProcessLookupError:

@@ -95,7 +95,7 @@ def find_libraries(files: Iterable[str]) -> tuple[str, set[str]]:
     found = set(re.findall(r"^\t(?:\S+ => )?(/\S+) \(0x", listed, re.MULTILINE))
     loader = next((path for path in found if re.match(r"ld[-.]", os.path.basename(path))), None)
     if loader is None:
-        raise MissingFileError(f"ldd does not say what loads the libraries of {python_path()}")
+        raise MissingFileError(f"ldd does not report the dynamic loader of {python_path()}")
     return loader, found
 
 

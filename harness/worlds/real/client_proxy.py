@@ -116,7 +116,7 @@ class ClientHost:
     def _send(self, message: Any) -> None:
         data = pickle.dumps(message)
         if self._writer.is_closing():
-            raise ClientError(f"the process of the clients has ended (log: {self._log})")
+            raise ClientError(f"the client process has exited (log: {self._log})")
         self._writer.write(len(data).to_bytes(LENGTH_BYTES) + data)
 
     async def _read_responses(self, reader: asyncio.StreamReader) -> None:
@@ -130,7 +130,7 @@ class ClientHost:
                 try:
                     outcome, value = pickle.loads(message[CALL_BYTES:])
                 except Exception as error:
-                    outcome, value = "failed", f"its answer cannot be understood here: {raised(error)}"
+                    outcome, value = "failed", f"the harness cannot unpickle the result: {raised(error)}"
                 if outcome == "ok":
                     response.set_result(value)
                 elif outcome == "indeterminate":
@@ -138,7 +138,7 @@ class ClientHost:
                 else:
                     response.set_exception(_OUTCOMES[outcome](value))
         except (asyncio.IncompleteReadError, ConnectionResetError):
-            self._fail_pending(ClientError(f"the process of the clients has ended (log: {self._log})"))
+            self._fail_pending(ClientError(f"the client process has exited (log: {self._log})"))
             self._writer.transport.abort()
 
     def _fail_pending(self, why: Exception) -> None:

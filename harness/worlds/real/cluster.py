@@ -175,7 +175,7 @@ class RealCluster(ABC):
         try:
             return await self._reset_connections(node, addresses, self._spared_ports())
         except InjectionError as error:
-            raise InjectionError(f"the streams of {node} cannot be reset: {error}") from error
+            raise InjectionError(f"the connections of {node} cannot be reset: {error}") from error
 
     async def _reset_connections(
         self, node: str, peers: Sequence[str], spared: Sequence[int]

@@ -264,7 +264,7 @@ class SimCluster:
     async def run(
         self, node: str, argv: Sequence[str], timeout: float = 10.0, user: str | None = None
     ) -> Completed:
-        raise SetupError("the sim world has processes that are simulated, and runs no commands")
+        raise SetupError("the sim world cannot run commands, because its processes are simulated")
 
     async def power_off(self, node: str) -> None:
         at = self._nodes[node]
@@ -415,7 +415,7 @@ class SimCluster:
         return transport, protocol
 
     async def read_clock(self, node: str) -> float | None:
-        raise InjectionError("the sim world's clocks are as wrong as they were set: nobody has to read them")
+        raise InjectionError("the sim world does not read clocks: they have exactly the skew that was set")
 
     async def client(self, factory: Callable[..., Any], *arguments: Any, at: str | None = None) -> Any:
         raise SetupError(f"the sim world cannot {CAPABILITIES['clients']}: connect with `cluster.connect`")

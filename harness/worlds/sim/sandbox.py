@@ -60,7 +60,7 @@ REFUSED: Mapping[str, tuple[Any, tuple[str, ...]]] = {
          "clock_gettime_ns"),
     ),
     "time.perf_counter": (os, ("times", "getloadavg")),
-    "uuid.uuid4: this takes the machine's address and the time of whoever was the last": (
+    "uuid.uuid4: this takes the machine's address and the real time": (
         uuid, ("getnode", "uuid1", "uuid6", "uuid7"),
     ),
     _FILES: (os, ("stat", "lstat", "access")),

@@ -48,7 +48,7 @@ def detect_endless_callbacks(loop: SimulatedLoop) -> Iterator[None]:
         if process is not None and loop.callbacks == seen:
             loop.fail(
                 Endless(
-                    f"{process.name} has computed for {ENDLESS_SECONDS:g} s and does not come back from a "
+                    f"{process.name} has computed for {ENDLESS_SECONDS:g} s without returning from a "
                     f"callback at {loop.time():.9f} s: it is at {find_caller(frame)}"
                 )
             )

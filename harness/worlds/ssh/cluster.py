@@ -272,7 +272,7 @@ class SshCluster(DiskFaultCluster):
             for node in self.nodes:
                 (self._directory / node).mkdir(parents=True, exist_ok=True)
         except OSError as error:
-            raise SetupError(f"no logs can be kept in {self._directory}: {error}") from error
+            raise SetupError(f"logs cannot be written to {self._directory}: {error}") from error
         # Claim one host first, so that two simultaneous runs do not each get some of the hosts.
         first, *others = sorted(self.nodes, key=lambda node: self._remotes[node].host.hostname)
         await self._claim_host(first)
@@ -369,7 +369,7 @@ class SshCluster(DiskFaultCluster):
         try:
             leftovers.remember(remote.host)
         except OSError as error:
-            self._tell(f"{remote}: `splitbrain clean --machines` will not know it: {error}")
+            self._tell(f"{remote}: it cannot be recorded for `splitbrain clean --machines`: {error}")
 
     def _test_direct_route(self, remote: Remote, greeting: Mapping[str, Any]) -> str | None:
         """Test a direct connection to the host, and return its source address, or None if it fails.
@@ -534,7 +534,7 @@ class SshCluster(DiskFaultCluster):
 
     async def shape(self, links: Mapping[Link, Shape]) -> None:
         if lacking := self._describe_unshapeable():
-            raise InjectionError(f"nothing shapes links there: {'; '.join(lacking)}")
+            raise InjectionError(f"these hosts cannot shape links: {'; '.join(lacking)}")
         number_links(links, self._index)  # raises for an unknown link
 
         async def apply(node: str) -> None:

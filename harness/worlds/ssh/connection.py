@@ -170,10 +170,10 @@ class Remote:
             )
         except paramiko.ChannelException as error:
             client.close()
-            raise ConnectionLost(f"no way leads to {where} from the host before it: {error.text}") from error
+            raise ConnectionLost(f"{where} is unreachable from its jump host: {error.text}") from error
         except paramiko.SSHException as error:
             client.close()
-            raise ConnectionLost(f"{where} does not speak SSH as it should: {error}") from error
+            raise ConnectionLost(f"{where} failed the SSH handshake: {error}") from error
         except EOFError as error:
             client.close()
             raise ConnectionLost(f"{where} has closed the connection") from error

@@ -67,7 +67,7 @@ def clean(chosen: Sequence[Host] | None, tell: Callable[[str], None]) -> Iterato
             remote.close()
     if failures:
         raise SetupError(
-            f"{'; '.join(failures)} (of a host that is no more: remove its file in {_records_directory()})"
+            f"{'; '.join(failures)} (if a host no longer exists, remove its file in {_records_directory()})"
         )
 
 

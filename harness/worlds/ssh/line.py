@@ -145,7 +145,7 @@ class WatchdogStream:
                     self._report_end(f"the connection was lost: {why}")
                     return
             else:
-                self._note(f"{self._remote}: the connection was lost, and is there again")
+                self._note(f"{self._remote}: the connection was lost, and has been restored")
                 return
             self._remote.drop()
             time.sleep(_AGAIN_SECONDS)

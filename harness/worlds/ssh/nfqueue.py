@@ -89,7 +89,7 @@ class Queues:
             rules += [(one, f"-d {one} {hold}") for addresses in receivers for one in addresses]
         self._chain.write(rules)
         if not self._thread.is_alive():
-            raise OSError("what held packets has ended: links were ordinary meanwhile")
+            raise OSError("the thread that delays packets has exited, so links were not shaped")
 
     def _serve(self) -> None:
         linux.minimize_timer_slack()

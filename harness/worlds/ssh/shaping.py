@@ -37,7 +37,7 @@ def why_unavailable() -> Sequence[str]:
     read, write = os.pipe()
     child = os.fork()
     if child == 0:
-        found: list[str | None] = ["nothing can be tried out"] * MECHANISMS
+        found: list[str | None] = ["the test for it failed"] * MECHANISMS
         try:
             linux.unshare(linux.CLONE_NEWNET)
             reasons = (missing() for missing in (netem.why_unavailable, nfqueue.why_unavailable))
@@ -77,7 +77,7 @@ class Shaper:
         for shape, addresses in ((shape, one) for shape, receivers in shapes for one in receivers):
             reached = {address: interface for address in addresses if (interface := _find_interface(address))}
             if not reached:
-                raise OSError(f"no way leads to {' or '.join(addresses)}")
+                raise OSError(f"there is no route to {' or '.join(addresses)}")
             for address, interface in reached.items():
                 queue = queues.add(interface, shape, address)
                 chosen.append(_destination_filter(interface, address, shape["protocol"], queue))

@@ -91,7 +91,7 @@ def main(control: io.FileIO, order: dict[str, Any]) -> None:
     needed."""
     try:
         if order["again"] and not os.path.exists(_LOCK):
-            raise Refused("the host was started anew")
+            raise Refused("the host has rebooted")
         greeting = {} if order["again"] else _start_watchdog(order)
         watchdog = _connect(order["run"])
     except (Refused, OSError) as error:
@@ -131,7 +131,7 @@ def _connect(run: str) -> socket.socket:
     except OSError:
         answer = b""
     if answer != _WELCOME:
-        raise Refused("the run has ended there: nobody heard from the harness")
+        raise Refused("the run has ended there: the harness's heartbeats stopped")
     return sock
 
 
@@ -180,7 +180,7 @@ def take_over(run: str) -> int:
             _request_host(run)
         os.close(lock)
         time.sleep(0.05)
-    raise Refused(f"the run before it does not end: see {RUN_DIRECTORY}/log there")
+    raise Refused(f"the previous run does not end: see {RUN_DIRECTORY}/log there")
 
 
 def _request_host(run: str) -> None:

@@ -149,7 +149,7 @@ def test_closing_a_connection_that_is_broken_is_no_bug(tmp_path: Path) -> None:
 def test_an_answer_that_cannot_be_unpickled_is_that_calls_error_and_nobody_elses(tmp_path: Path) -> None:
     async def body(host: ClientHost) -> None:
         client, other = await host.create_client(odd.Blocking, ()), await host.create_client(odd.Blocking, ())
-        with pytest.raises(ClientError, match="cannot be understood here: TypeError"):
+        with pytest.raises(ClientError, match="cannot unpickle the result: TypeError"):
             await client.error_as_value()
         assert await other.threads()
 
@@ -171,7 +171,7 @@ def test_after_the_process_of_clients_has_ended_the_next_client_gets_another(tmp
         cluster = await Netns().open(("n1",), tmp_path)
         try:
             client = await cluster.client(odd.Blocking)
-            with pytest.raises(ClientError, match="the process of the clients has ended"):
+            with pytest.raises(ClientError, match="the client process has exited"):
                 await client.ends_its_process()
             assert await (await cluster.client(odd.Blocking)).threads()
         finally:

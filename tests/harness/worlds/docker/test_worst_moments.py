@@ -313,7 +313,7 @@ def test_a_container_that_its_owner_has_removed_is_told_as_that(tmp_path: Path) 
     try:
         made._leave()
     except SetupError as error:
-        assert "remove what the run had" not in str(error)
+        assert "remove the run's containers" not in str(error)
 
 
 # --- 10. The hub was killed alone, with links cut

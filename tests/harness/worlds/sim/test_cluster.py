@@ -759,7 +759,7 @@ def test_departures_that_are_given_happen_and_no_others(tmp_path: Path) -> None:
 
 def test_running_a_command_is_refused(on_cluster: OnCluster) -> None:
     async def scenario(cluster: SimCluster) -> None:
-        with pytest.raises(SetupError, match="runs no commands"):
+        with pytest.raises(SetupError, match="cannot run commands"):
             await cluster.run("n1", ["true"])
 
     on_cluster(scenario)

@@ -73,9 +73,9 @@ def test_what_happens_to_a_packet_is_one_thing_or_nothing() -> None:
     wrong: tuple[tuple[dict[str, Any], str], ...] = (
         ({"lost": 1.5}, "lost is a probability, not 1.5"),
         ({"lost": 0.6, "twice": 0.3, "late": 0.3}, "exclude each other: their shares add up to 1.2"),
-        ({"late": 0.5, "delay_ms_max": -1.0}, "delay_ms_max is how much later, not -1"),
-        ({"latency_ms": -1.0}, "latency_ms is how much later, not -1"),
-        ({"rate_kbit": -1.0}, "rate_kbit is how much passes in a second, not -1"),
+        ({"late": 0.5, "delay_ms_max": -1.0}, "delay_ms_max must be 0 or more, not -1"),
+        ({"latency_ms": -1.0}, "latency_ms must be 0 or more, not -1"),
+        ({"rate_kbit": -1.0}, "rate_kbit must be 0 or more, not -1"),
         ({"protocol": "icmp"}, "protocol is tcp or udp, not 'icmp'"),
     )
     for fields, why in wrong:

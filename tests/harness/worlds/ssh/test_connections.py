@@ -222,7 +222,7 @@ def test_a_host_that_was_started_anew_is_told_as_that(lab: Lab, opened: Callable
         await cluster.start("n1", ["sleep", "1000"], {})
         lab.stop("web1")
         lab.start("web1")
-        with pytest.raises(InjectionError, match=r"n1 \(web1\): .*the host was started anew"):
+        with pytest.raises(InjectionError, match=r"n1 \(web1\): .*the host has rebooted"):
             await cluster.cut([])
 
     opened(body)
