@@ -241,7 +241,7 @@ def test_a_drift_that_is_set_again_begins_again(
             began_ns = time.time_ns() - age * 10**9
             patch.setattr(time, "time_ns", lambda began_ns=began_ns: began_ns)
             kept.set(Skew(drift=0.5))
-        told_ns, true_ns = kept.ask(sleeper) or (0, 0)
+        told_ns, true_ns = kept.read_time(sleeper) or (0, 0)
         offs.append(round((told_ns - true_ns) / 100e9))
     assert offs == [5, 0]
 

@@ -70,7 +70,7 @@ def stops_without_asking(cluster: NetnsCluster) -> None:
 
 
 def takes_every_end_for_wanted(cluster: NetnsCluster) -> None:
-    ended = cluster._ended
+    ended = cluster._handle_exit
 
     def broken(record: Exit) -> None:
         ended(Exit(record.node, record.status, expected=True))

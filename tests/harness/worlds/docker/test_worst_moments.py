@@ -196,7 +196,7 @@ def test_of_two_runs_one_is_refused_though_the_first_hub_starts_last(tmp_path: P
     for own in ("b", "a"):
         first["State"] = "running" if own == "a" else "created"  # it takes longer on a busy machine
         try:
-            cluster(api, own, tmp_path)._be_alone()
+            cluster(api, own, tmp_path)._check_exclusive()
         except SetupError:
             refused += 1
     assert refused
@@ -223,7 +223,7 @@ def test_who_is_gone_for_good_is_not_expected_for_ever(tmp_path: Path) -> None:
             asked.append(message["op"])
 
         made._request_hub = request  # type: ignore[method-assign]
-        await made._await_return("n1")
+        await made._await_restart("n1")
 
     asyncio.run(main())
     assert asked == ["expect", "found"]
@@ -311,7 +311,7 @@ def test_a_container_that_its_owner_has_removed_is_told_as_that(tmp_path: Path) 
     engine.remove = lambda container: removed.append(container)  # type: ignore[method-assign]
     made._attached[HUB] = SimpleNamespace(container="a", close=lambda: None)  # type: ignore[assignment]
     try:
-        made._leave()
+        made._await_restoration()
     except SetupError as error:
         assert "remove the run's containers" not in str(error)
 
@@ -335,7 +335,7 @@ def test_cuts_that_outlive_their_hub_are_told(tmp_path: Path) -> None:
     made._attached[HUB] = SimpleNamespace(container="a", close=lambda: None)  # type: ignore[assignment]
     made._hub = SimpleNamespace()  # type: ignore[assignment]
     with pytest.raises(SetupError, match="clean --machines"):
-        made._leave()
+        made._await_restoration()
     assert removed == [], "the hub's files say what there is to undo"
 
 

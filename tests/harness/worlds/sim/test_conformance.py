@@ -47,18 +47,18 @@ def loses_all_at_a_power_cut(cluster: SimCluster) -> None:
 
 def springs_traps_at_any_step(cluster: SimCluster) -> None:
     for at in cluster._nodes.values():
-        tell = at.disk._tell
-        at.disk._tell = lambda step, *rest, tell=tell: tell("written", *rest)  # type: ignore[method-assign]
+        tell = at.disk._report_step
+        at.disk._report_step = lambda step, *rest, tell=tell: tell("written", *rest)  # type: ignore[method-assign]
 
 
 def springs_traps_too_early(cluster: SimCluster) -> None:
     for at in cluster._nodes.values():
-        tell = at.disk._tell
+        tell = at.disk._report_step
 
         def wrong(step: Any, name: str, changes: Any, tell: Any = tell) -> None:
             tell("synced" if step == "written" else "written", name, changes)
 
-        at.disk._tell = wrong  # type: ignore[method-assign]
+        at.disk._report_step = wrong  # type: ignore[method-assign]
 
 
 def keeps_traps_for_the_next_process(cluster: SimCluster) -> None:
@@ -67,7 +67,7 @@ def keeps_traps_for_the_next_process(cluster: SimCluster) -> None:
 
 def shapes_nothing(cluster: SimCluster) -> None:
     async def broken(links: Mapping[Link, Shape]) -> None:
-        cluster._known(links)
+        cluster._check_links(links)
 
     cluster.shape = broken  # type: ignore[method-assign]
 

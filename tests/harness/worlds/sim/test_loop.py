@@ -260,7 +260,7 @@ def test_a_killed_process_does_nothing_ever_again(simulate: Simulate) -> None:
         process.context.copy().run(future.add_done_callback, lambda _: said.append("callback"))
         loop.start(other, alive())
         await asyncio.sleep(5)
-        left.append(weakref.ref(next(task for task in loop._tasks() if task.process is process)))
+        left.append(weakref.ref(next(task for task in loop._list_tasks() if task.process is process)))
         loop.kill(process)
         future.set_result(None)
         gc.collect()
@@ -675,7 +675,7 @@ def test_the_collector_runs_at_fixed_numbers_of_callbacks_and_is_left_as_it_was(
             collected.append((self.loop.callbacks, self.loop.running))
 
     async def scenario(loop: SimulatedLoop) -> None:
-        loop._look_at = 50
+        loop._check_at = 50
         assert not gc.isenabled()
         for _ in range(3):
             Cycle(loop)

@@ -142,9 +142,9 @@ def test_an_upload_whose_harness_has_no_power_any_more_keeps_nobody_out(
         upload = program.RemoteProgram(Remote("n1", hosts.read(str(lab.config))[0]))
         begun.append(upload)
         upload.write(repr(BOOT).encode() + b"\n")
-        upload.hear_first()
-        upload.say({"folders": ["libraries-0123"], "main": None, "arguments": None})
-        assert upload.hear() == ["libraries-0123"]
+        upload.read_greeting()
+        upload.send_json({"folders": ["libraries-0123"], "main": None, "arguments": None})
+        assert upload.read_json() == ["libraries-0123"]
 
     run(main())
     opened(idle)

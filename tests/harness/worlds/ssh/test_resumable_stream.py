@@ -33,17 +33,17 @@ class Pair:
     def connect(self) -> None:
         self.way = [b"", b""]
         for end in self.ends:
-            end.take()
+            end.take_output()
             end.connect()
 
     def carry(self, sender: int, count: int | None = None) -> bool:
         """Carry so many bytes, or all; whether there were any."""
-        self.way[sender] += self.ends[sender].take()
+        self.way[sender] += self.ends[sender].take_output()
         some, self.way[sender] = (
             self.way[sender][:count],
             self.way[sender][count:] if count is not None else b"",
         )
-        self.heard[1 - sender] += self.ends[1 - sender].hear(some)
+        self.heard[1 - sender] += self.ends[1 - sender].receive(some)
         return bool(some)
 
     def carry_all(self) -> None:
@@ -78,10 +78,10 @@ def test_what_has_arrived_is_not_kept() -> None:
     pair.carry_all()
     pair.ends[0].send(b"x" * 100_000)
     pair.carry_all()
-    assert pair.ends[0].waiting == 100_000
+    assert pair.ends[0].unacknowledged_bytes == 100_000
     pair.ends[1].send_heartbeat()
     pair.carry_all()
-    assert pair.ends[0].waiting == 0
+    assert pair.ends[0].unacknowledged_bytes == 0
 
 
 def test_the_end_is_told_after_all_that_was_sent_before_and_again_on_the_next_connection() -> None:
