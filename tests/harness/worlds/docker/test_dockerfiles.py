@@ -86,7 +86,9 @@ def build(request, engine, monkeypatch):
         with closing(Engine()) as client, monkeypatch.context() as patch:
             patch.setenv("PATH", path)
             name = images._build_dockerfile(client, dockerfile, lambda line: None)
-            assert IMAGE in client.image(name)["Config"]["Labels"], "`clean --machines` finds it by this"
+            assert IMAGE in client.inspect_image(name)["Config"]["Labels"], (
+                "`clean --machines` finds it by this"
+            )
             container = client.api.create_container(name, "none")
             exported = dockerfile.parent.with_name("export.tar")
             exported.write_bytes(b"".join(client.api.export(container)))

@@ -175,7 +175,7 @@ class Api:
 
 
 def cluster(api: Api, own: str, tmp_path: Path) -> AdoptedCluster:
-    engine: Any = SimpleNamespace(api=api, complaints=lambda what: _quiet(), url="unix://")
+    engine: Any = SimpleNamespace(api=api, translate_errors=lambda what: _quiet(), url="unix://")
     made = AdoptedCluster(engine, SimpleNamespace(), own, ["n1"], tmp_path, ["db"])  # type: ignore[arg-type]
     made._found = {"n1": ContainerInfo("db", "db", "/", {})}
     made._attached[HUB] = SimpleNamespace(container=own)  # type: ignore[assignment]
@@ -263,7 +263,7 @@ def test_a_run_that_begins_meanwhile_is_not_cleaned_away(monkeypatch: pytest.Mon
         containers.append(running)
         networks.append({"Id": "network of the new run", "Name": "n", "Labels": {RUN: "new"}})
 
-    engine: Any = SimpleNamespace(api=Api(), complaints=lambda what: _quiet(), remove=remove)
+    engine: Any = SimpleNamespace(api=Api(), translate_errors=lambda what: _quiet(), remove=remove)
     list(leftovers.clean(engine))
     assert removed == []
 
@@ -305,7 +305,7 @@ def test_a_container_that_its_owner_has_removed_is_told_as_that(tmp_path: Path) 
     removed: list[str] = []
     real = Engine.__new__(Engine)
     real.api, real._errors, real.url = api, docker.errors, "unix://"
-    engine.stderr_tail = real.stderr_tail  # type: ignore[method-assign]
+    engine.translate_errors = real.translate_errors  # type: ignore[method-assign]
     engine.is_not_found = real.is_not_found  # type: ignore[method-assign]
     engine.await_exit = lambda container: None  # type: ignore[method-assign]
     engine.remove = lambda container: removed.append(container)  # type: ignore[method-assign]
