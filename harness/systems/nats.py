@@ -22,8 +22,9 @@ if TYPE_CHECKING:
 _MOVE = "change of replicas"
 
 STORAGE = "NATS documentation, JetStream: Persistent and Consistent distributed storage"
-UNSYNCED = Exemption("power cut", "NATS documentation, JetStream: Syncing data to disk")
-"""One node is enough: it can rejoin without its last writes, and form a majority with a node that lags."""
+UNSYNCED = Exemption("power cut", "NATS documentation, JetStream: Syncing data to disk", recovers=False)
+"""One node is enough: it can rejoin without its last writes, and form a majority with a node that lags. Its
+files may also be torn, and the documentation promises no automatic recovery from that."""
 
 LOST_UPDATE = "https://github.com/nats-io/nats-server/issues/4320"
 STALE_LEADER = "https://github.com/nats-io/nats-server/pull/7748"

@@ -116,6 +116,11 @@ def test_a_stream_that_may_discard_messages_promises_nothing(extra, is_given):
     assert Nats().promises(with_settings(**extra))["stream"].given == is_given
 
 
+def test_recovery_from_a_power_cut_is_promised_only_with_every_write_synced():
+    assert [one.recovers for one in Nats().promises(with_settings())["stream"].unless] == [False]
+    assert not Nats().promises(with_settings(jetstream__sync_interval="always"))["stream"].unless
+
+
 def admin_of(monkeypatch, followers, last_seqs):
     """Return the operator of a cluster in which n1 leads the log."""
 
