@@ -52,57 +52,59 @@ _ETCD = "https://github.com/etcd-io/etcd"
 _NATS = "https://github.com/nats-io/nats-server"
 _ZOOKEEPER = "https://github.com/apache/zookeeper"
 
-_LOST = r"set-full/lost|linearizable/lost-write"
-_DIVERGED = r"replicas/"
+_LOST = r"set-full/lost|linearizable/lost-write|stream/(lost|misplaced)|unique-ids/duplicate"
+_DIVERGED = r"replicas/diverged|stream/divergent"
+_REMOVAL = "peer-removal|scaling|membership"
 
 # fmt: off
 ROWS = (
     _row(1, "A single node loses an acknowledged write", f"{_ETCD}/issues/14370",
-         "etcd 3.4.3 3.4.23", _LOST),
+         "etcd 3.4.3 3.4.23", f"{_LOST}|revisions/shared-revision", "--nodes=1 "),
     _row(2, "Members differ after a kill", f"{_ETCD}/issues/13766",
-         "etcd 3.5.0 3.5.5", _DIVERGED),
+         "etcd 3.5.0 3.5.5", _DIVERGED, "^(?!.*defragmentation)"),
     _row(3, "Entries are applied twice after a defragmentation", f"{_ETCD}/pull/14685",
-         "etcd 3.5.5 3.5.8", _DIVERGED),
+         "etcd 3.5.5 3.5.8", r"revisions/(repeated-write|revision-jump)|replicas/diverged: .*\(revision\)",
+         "defragmentation"),
     _row(4, "A progress notification overtakes events", f"{_ETCD}/issues/15220",
          "etcd 3.4.23 3.5.8", r"revisions/early-progress"),
     _row(5, "Leases that were kept alive are revoked", f"{_ETCD}/issues/15247",
-         "etcd 3.4.23 3.5.15", r"leases/"),
+         "etcd 3.4.23 3.5.15", "leases/early-expiry"),
     _row(6, "The revision decreases after a compaction", f"{_ETCD}/issues/17780",
-         "etcd 3.4.23 3.5.15", r"revisions/decreas"),
+         "etcd 3.4.23 3.5.15", "revisions/decreasing-revision"),
     _row(7, "A watcher misses a delete at a compaction", f"{_ETCD}/issues/18089",
-         "etcd 3.4.23 3.5.16", r"revisions/(missed-event|partial-revision)"),
+         "etcd 3.4.23 3.5.16", "revisions/(missed-event|partial-revision): .*not the delete of"),
     _row(8, "A watch from a future revision gets older events", f"{_ETCD}/issues/20221",
-         "etcd 3.5.21 3.5.23", r"revisions/"),
+         "etcd 3.5.21 3.5.23", "revisions/unrequested-(event|progress)"),
     _row(9, "A linearizable read is stale", f"{_ETCD}/issues/20418",
-         "etcd 3.4.23 3.5.30", r"linearizable/stale-read"),
+         "etcd 3.4.23 3.5.30", "(linearizable|revisions)/stale-read"),
     _row(10, "Two conditional writes both succeed", f"{_NATS}/issues/4320",
-         "nats 2.9.10 2.9.25", r"linearizable/lost-update"),
+         "nats 2.9.10 2.9.25", "linearizable/", "--workload=register"),
     _row(11, "A stream vanishes after kills", f"{_NATS}/issues/6888",
-         "nats 2.10.22 2.10.23", _LOST),
+         "nats 2.10.22 2.10.23", "stream/vanished", "kill"),
     _row(12, "Replicas differ after a peer is removed", f"{_NATS}/pull/6456",
-         "nats 2.10.24 2.10.27", _DIVERGED),
+         "nats 2.10.24 2.10.27", _DIVERGED, _REMOVAL),
     _row(13, "An old leader ends a catch-up early", f"{_NATS}/pull/6943",
          "nats 2.11.4 2.11.6", _DIVERGED),
     _row(14, "A paused server loses unflushed writes", f"{_NATS}/pull/7594",
-         "nats 2.12.1 2.12.3", _DIVERGED),
+         "nats 2.12.1 2.12.3", _DIVERGED, "pause|clock"),
     _row(15, "A removed peer counts towards the quorum", f"{_NATS}/pull/7589",
-         "nats 2.12.1 2.12.3", _LOST),
+         "nats 2.12.1 2.12.3", _LOST, _REMOVAL),
     _row(16, "A crash during a catch-up loses transactions", f"{_ZOOKEEPER}/pull/2111",
          "zookeeper 3.9.1 3.9.2", f"{_LOST}|{_DIVERGED}"),
     _row(17, "A hole in the log loses data", f"{_ZOOKEEPER}/pull/2254",
          "zookeeper 3.9.3 3.9.4", f"{_LOST}|{_DIVERGED}"),
     _row(18, "A slot's migration is reverted", "https://github.com/redis/redis/pull/12344",
-         "redis-cluster 7.0.12 7.0.15", _DIVERGED),
+         "redis-cluster 7.0.12 7.0.15", r"replicas/diverged: Key (slot \d+|undone migration|missing slots)"),
     _row(19, "A stalled primary leads again", "https://github.com/patroni/patroni/pull/2787",
-         "patroni 3.0.4 3.1.0", _LOST),
+         "patroni 3.0.4 3.1.0", _LOST, "pause"),
     _row(20, "Committed entries are overwritten after a restart", "https://github.com/bakwc/PySyncObj/issues/201",
-         "pysyncobj 0.3.15 0.3.16", f"{_LOST}|{_DIVERGED}"),
+         "pysyncobj 0.3.15 0.3.16", f"{_LOST}|{_DIVERGED}|linearizable/", "kill|power"),
     _row(21, "Serializable transactions show G2-item", "https://jepsen.io/analyses/postgresql-12.3",
          "postgres 12.3 13.2", r"transactions/g2-item"),
     _row(22, "Retried transactions break snapshot isolation", "https://jepsen.io/analyses/mongodb-4.2.6",
          "mongodb 4.2.6 4.2.8", r"transactions/"),
     _row(23, "A quorum queue stops taking a channel's messages", "https://github.com/rabbitmq/rabbitmq-server/pull/14589",
-         "rabbitmq 4.1.3 4.2.4", _LOST),
+         "rabbitmq 4.1.3 4.2.4", "publishers/stalled"),
 )
 # fmt: on
 
