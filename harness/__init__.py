@@ -1,3 +1,3 @@
-"""The test machine: histories, generators, worlds, systems under test, the run and its report."""
+"""The test harness: histories, generators, worlds, adapters, the run loop and reports."""
 
 from splitbrain.harness.kernels import sources as sources  # before any of them is loaded

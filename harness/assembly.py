@@ -1,7 +1,7 @@
-"""What makes a run out of its record: the test, its workload, and what judges it.
+"""Builds a run's test, workload and checkers from its record.
 
-Whoever describes a run (the command line, a stored run, a scenario, a sweep) has it assembled here.
-Everything heavy is imported when it is needed.
+The command line, stored runs, scenarios and sweeps all describe a run as a record, and build it here.
+Slow imports are deferred until they are needed.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from splitbrain.harness.faults.kinds import KINDS
 from splitbrain.harness.store import ADAPTER, FORMAT, WORKLOAD, JudgingRecord, SaidRecord, TestRecord
 
 _VARIED = frozenset({"swarm", "all", *(name for name, kind in KINDS.items() if kind.depends_on_host)})
-"""The nemeses of which some places can do more than others of the same world."""
+"""The nemeses whose available faults depend on the host, and not only on the world."""
 
 if TYPE_CHECKING:
     from splitbrain.harness.store.spec import Spec
@@ -38,10 +38,10 @@ def record_of(spec: Spec) -> TestRecord:
 
 
 def test_of(record: TestRecord, *, told: bool = False) -> Test:
-    """The test that a record describes. Raises `registry.UnknownName` or `nemesis.NemesisError`.
+    """Build the test that a record describes. Raises `registry.UnknownName` or `nemesis.NemesisError`.
 
-    `told`: to judge it by what the record says of system and world, without the adapter. Nothing that the
-    record names is imported then: it may be a stranger's.
+    If `told` is set, the record's declarations replace the adapter and the world. No code that the record
+    names is imported then, so the record may be untrusted.
     """
     from splitbrain import nemesis
     from splitbrain.harness import registry
@@ -54,7 +54,7 @@ def test_of(record: TestRecord, *, told: bool = False) -> Test:
         record.time_limit, system.fault_seconds(options), chosen.long_fault_seconds(system, options)
     )
     timing = replace(timing, interval=record.interval or 0.0, duration=record.fault_duration or 0.0)
-    if record.world == "sim":  # Where time costs nothing: as often as the seed draws.
+    if record.world == "sim":  # Simulated time is cheap, so each seed draws its own fault timing.
         timing = schedule.varied(timing, Random(f"{record.seed}/timing"))
     test = Test(
         name=record.name,
@@ -131,8 +131,10 @@ def test_to_judge(record: TestRecord, *, untrusted: bool = False) -> Test:
 
 
 def besides(world: World, nemesis: str) -> dict[str, Any]:
-    """What its places can do beyond the world's own capabilities, and what keeps them from more, as a record
-    has it. They are asked only for faults that may need it. Raises SetupError."""
+    """Return the record fields that list the hosts' extra capabilities, and why others are unavailable.
+
+    The hosts are only probed if the nemesis may need such a capability. Raises SetupError.
+    """
     from splitbrain.harness.worlds import Varied
 
     named = {name.strip().partition(":")[0] for name in nemesis.split(",")}
@@ -142,7 +144,7 @@ def besides(world: World, nemesis: str) -> dict[str, Any]:
 
 
 def _changeable(system: System, options: Options) -> frozenset[str]:
-    """What can be done to the system's nodes beside what their world can do to any."""
+    """Return the capabilities that the adapter adds to the world's, such as membership changes."""
     from splitbrain.harness.systems import Operated, Reconfigurable, Renamable
     from splitbrain.nemesis.maintenance import OPERATION
 
@@ -153,6 +155,7 @@ def _changeable(system: System, options: Options) -> frozenset[str]:
 
 
 def _here(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
+    """Return the record's adapter, workload and world capabilities, looked up in the registry."""
     from splitbrain.harness import registry
 
     world = registry.world(record.world)
@@ -160,6 +163,7 @@ def _here(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
 
 
 def _told(record: TestRecord) -> tuple[System, Workload, frozenset[str]]:
+    """Return a stand-in adapter, the workload and the capabilities, without importing users' code."""
     from splitbrain import workloads
     from splitbrain.harness import registry
 
@@ -230,19 +234,20 @@ def judging_of(test: Test) -> JudgingRecord:
 
 
 def write_sources(directory: Path, test: Test) -> None:
-    """Keep with the run how the harness understood the system, and a workload of somebody's own."""
+    """Copy the source of the adapter, and of a custom workload, into the run's directory."""
     from splitbrain import workloads
 
     parts: dict[str, object] = {ADAPTER: test.system}
     if not type(test.workload).__module__.startswith(f"{workloads.__name__}."):
         parts[WORKLOAD] = test.workload
     for name, part in parts.items():
-        with suppress(OSError, TypeError):  # a class may have no file, and of a full disk the history tells
+        # A class may have no source file. The history's writer reports a full disk.
+        with suppress(OSError, TypeError):
             shutil.copyfile(inspect.getfile(type(part)), directory / name)
 
 
 def workload(name: str) -> Workload:
-    """The workload of that name, or of a class given as `module:Class`. Raises `registry.UnknownName`."""
+    """Return the workload with this name, which may be `module:Class`. Raises `registry.UnknownName`."""
     from splitbrain import workloads
     from splitbrain.harness import registry
     from splitbrain.harness.test import Workload
@@ -252,13 +257,13 @@ def workload(name: str) -> Workload:
 
 
 def checkers_of(test: Test) -> list[Checker]:
-    """What judges a run of the test: its workload's checkers, one for whether the nodes ended with the same,
-    and one for whether anything was tested."""
+    """Return the workload's checkers, plus those of every run, such as replica convergence and fault
+    coverage."""
     return _checkers(test, test.workload.checkers(test))
 
 
 def checkers_here(test: Test) -> list[Checker]:
-    """The same, none of them in a process of its own: for whoever judges many short runs."""
+    """Return the test's checkers without process isolation, which is too slow for many short runs."""
     from splitbrain.checkers.isolation import Isolation
 
     return _checkers(
@@ -267,7 +272,7 @@ def checkers_here(test: Test) -> list[Checker]:
 
 
 def _checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
-    """The workload's own, and those of every run."""
+    """Limit the workload's checkers (`own`) to the promise, and add the checkers of every run."""
     from splitbrain.checkers.faults import Faults
     from splitbrain.checkers.replicas import Replicas
     from splitbrain.checkers.total_availability import TotalAvailability
@@ -301,7 +306,7 @@ def _checkers(test: Test, own: Sequence[Checker]) -> list[Checker]:
 
 
 def unpromised(test: Test) -> str | None:
-    """That the system promises nothing of the workload; None if it does."""
+    """Return a message if the system makes no promise for the test's workload, or else None."""
     from splitbrain.harness.store.spec import node_names
 
     if test.promise is not None:

@@ -1,4 +1,4 @@
-"""Gives `pytest harness/` the options of a run; a suite beside it that does not ask for them has none."""
+"""Loads the plugin for `pytest harness/`, without adding its options to other suites."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from splitbrain._compat import autoload
 
 
 def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
-    # `pytest_plugins` is only for files that are read before the collection, and with `pytest .` this is not.
+    # `pytest_plugins` only works in files read before collection. With `pytest .`, this file is read later.
     if not autoload.is_loaded(pluginmanager):
         autoload.load(pluginmanager)
 

@@ -11,18 +11,29 @@ _LIBRARY = sysconfig.get_path("stdlib") + os.sep
 
 
 class Refused(Exception):
-    """The operation definitely had no effect. It is recorded as `fail`."""
+    """An exception that a client raises if its operation definitely had no effect. It is recorded as `fail`.
+
+    Checkers rely on this, so a wrong `Refused` causes a false verdict. When in doubt, and after every
+    timeout, raise `Indeterminate`:
+
+        try:
+            await self.connection.put(key, value)
+        except NotLeader as error:  # rejected before it was proposed
+            raise Refused("not the leader") from error
+        except TimeoutError as error:
+            raise Indeterminate("timeout") from error
+    """
 
 
 class Disconnected(Refused):
-    """The operation had no effect, and the client is unusable. The next operation gets a new client."""
+    """A `Refused` that also means that the client is unusable. The next operation gets a new client."""
 
 
 class Indeterminate(Exception):
-    """The operation may have taken effect, or still may. It is recorded as `info`; the client is closed.
+    """An exception that a client raises if its operation may have taken effect, or still may.
 
-    `received` is what the client had already got, such as a message whose acknowledgement timed out. The
-    `info` then has the value `{"received": received}`.
+    The operation is recorded as `info`, and the client is closed. `received` is a partial result, such as a
+    message whose acknowledgement timed out. The `info` event then has the value `{"received": received}`.
     """
 
     received: object = None  # for subclasses that do not call this constructor
@@ -33,20 +44,20 @@ class Indeterminate(Exception):
 
 
 class Unanswered(Indeterminate):
-    """No response has come yet. The client stays in use, so that its connection outlives the fault."""
+    """An `Indeterminate` for a missing response. The client is kept, so its connection outlives the fault."""
 
 
 class ClientError(Exception):
-    """A client inside the cluster raised an unexpected exception. The message says what and where."""
+    """An unexpected exception of a client inside the cluster. The message gives its type and location."""
 
 
 def raised(error: BaseException) -> str:
-    """`ValueError: why (/the/file.py:7)`: the innermost line that is not of Python's own library.
+    """Format an exception as one line: `ValueError: why (/the/file.py:7)`.
 
-    Of what an installed package raised, the user's line that called it. Of a file that is no Python, that
-    file's line.
+    The location is the innermost frame outside the standard library. If an installed package raised the
+    exception, it is the user's line that called the package. For a SyntaxError, it is the offending line.
     """
-    if isinstance(error, ClientError):  # the clients' process has said what and where
+    if isinstance(error, ClientError):  # the client process has already formatted it
         return str(error)
     what, where = str(error), ""
     if isinstance(error, SyntaxError) and error.filename is not None:

@@ -1,14 +1,14 @@
-"""The pytest plugin: the command line of a run, its progress, and how its outcome is told.
+"""The pytest plugin: adds the options of a run, generates the tests, and prints their outcomes.
 
     pytest harness/ --nemesis=partition
     pytest harness/ --system=etcd --workload=register,set --nemesis=partition,kill --time-limit=60
 
-Only who asks for the plugin has it: `harness/conftest.py` does, and so does a suite with
-`pytest_plugins = ["splitbrain.harness.plugin"]` in its conftest.py. Everything heavy is imported when a run
+The plugin is opt-in. `harness/conftest.py` loads it, and so does a suite with
+`pytest_plugins = ["splitbrain.harness.plugin"]` in its conftest.py. Slow imports are deferred until a run
 begins.
 
-Under pytest-xdist the runs are in workers, and the process that starts them does the talking: it gives them
-options, seed and command line (`pytest_configure_node`), and gets each outcome with the test's report.
+Under pytest-xdist, workers do the runs and the controller prints. The controller sends them the options, seed
+and command line (`pytest_configure_node`), and receives each outcome in the test's report.
 """
 
 from __future__ import annotations
@@ -42,10 +42,10 @@ if TYPE_CHECKING:
     from splitbrain.harness.test import Test
 
 FIXTURE = "splitbrain_promise"
-"""What a test asks for to be one run (named so that nobody else's fixture is meant)."""
+"""The name of the fixture that provides one run. The prefix avoids clashes with other plugins' fixtures."""
 
 _SHARED = "splitbrain"
-"""Where, in what pytest-xdist tells a worker, our options are."""
+"""The key of splitbrain's options in pytest-xdist's `workerinput`."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -53,7 +53,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Decide what all tests of a session share, so that a rerun needs to be told but one seed."""
+    """Resolve the options that all tests of a session share, so that one seed repeats the whole session."""
     worker = getattr(config, "workerinput", {})
     vars(config.option).update(worker.get(_SHARED, {}))
     # If a conftest.py loads the plugin during collection, pytest has parsed its options without ours.
@@ -79,7 +79,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_configure_node(node: Any) -> None:
-    """What was decided holds for workers of pytest-xdist, too."""
+    """Send the controller's resolved options to a pytest-xdist worker."""
     options = vars(node.config.option).items()
     node.workerinput[_SHARED] = {name: value for name, value in options if name.startswith("splitbrain_")}
 
@@ -87,13 +87,14 @@ def pytest_configure_node(node: Any) -> None:
 _HEADER: pytest.StashKey[list[str]] = pytest.StashKey()
 _NIGHT: pytest.StashKey[Night] = pytest.StashKey()
 _NO_REAL_WORLD: pytest.StashKey[str | None] = pytest.StashKey()
-"""Why this machine cannot do the real world, where nobody asked for another."""
+"""Why this machine cannot run real processes, if the session fell back to the simulator."""
 
-# --- Which tests there are -----------------------------------------------------------------------------
+# --- Collection ----------------------------------------------------------------------------------------
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """A `splitbrain_promise` argument stands for every workload times every nemesis of the command line."""
+    """Parametrize a test that uses `splitbrain_promise` with each selected workload, or each run of a
+    night."""
     if FIXTURE not in metafunc.fixturenames:
         return
     if value(metafunc.config.option, "nightly"):
@@ -105,7 +106,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 
 def _night(config: pytest.Config) -> Night:
-    """The night of this session. Raises UsageError if it makes no sense."""
+    """Plan this session's night. Raises UsageError if the options or the plan are invalid."""
     from splitbrain.harness.night.plan import PlanError
     from splitbrain.harness.suite.night import Night
 
@@ -123,7 +124,10 @@ def pytest_unconfigure(config: pytest.Config) -> None:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: Sequence[pytest.Item]) -> None:
-    """Check the command line before anything runs. (Here, and not above, a UsageError is told as one.)"""
+    """Validate the options before any test runs.
+
+    pytest would show a UsageError from `pytest_generate_tests` as a collection error, so it is raised here.
+    """
     if any(FIXTURE in getattr(item, "fixturenames", ()) for item in items):
         if value(config.option, "nightly"):
             config.stash[_HEADER] = config.stash[_NIGHT].header()
@@ -136,7 +140,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: Sequence[pytest.
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_node_collection_finished(node: Any, ids: Sequence[str]) -> None:
-    """The same for workers, in the process that starts them: it has collected nothing itself."""
+    """Validate the options and print the header in the pytest-xdist controller, which collects no tests."""
     config: pytest.Config = node.config
     plans = {"-".join(plan) for plan in _plans(config)}
     if _HEADER in config.stash or not any(plan in one.partition("[")[2] for one in ids for plan in plans):
@@ -165,7 +169,7 @@ def _choose_world(config: pytest.Config) -> None:
 
 
 def _check_options(config: pytest.Config) -> None:
-    """Raise UsageError with what is wrong with the command line."""
+    """Raise UsageError if the options are invalid, or if this machine cannot run them."""
     from splitbrain.harness import execution, registry
     from splitbrain.nemesis import NemesisError
 
@@ -177,7 +181,7 @@ def _check_options(config: pytest.Config) -> None:
                 raise pytest.UsageError(missing)
             unpromised = assembly.unpromised(test)
             if unpromised and value(config.option, "workload") not in (None, "all"):
-                # Who names it wants it judged; a skip would pass for that.
+                # The user named this workload, and could mistake a skip for a pass.
                 raise pytest.UsageError(f"--workload={workload}: {unpromised}")
     except (WrongOption, registry.UnknownName, NemesisError) as error:
         raise pytest.UsageError(str(error)) from error
@@ -192,9 +196,13 @@ def _test(config: pytest.Config, workload: str, nemesis: str) -> Test:
 
 @pytest.fixture
 def splitbrain_promise(request: pytest.FixtureRequest) -> Promise | Planned:
-    """One workload under one nemesis; skips, with the reason, if nothing is promised of it.
+    """Provide one run: a workload under the selected nemesis. Call its `run()` method.
 
-    (Who named the workload was told before anything ran: `_check_options`.)
+        def test_my_system(splitbrain_promise):
+            splitbrain_promise.run()
+
+    The test is skipped, with the reason, if the system makes no promise for the workload. If `--workload`
+    named that workload, the session has already stopped with a usage error.
     """
     config: pytest.Config = request.config
     if value(config.option, "nightly"):
@@ -212,11 +220,11 @@ def splitbrain_promise(request: pytest.FixtureRequest) -> Promise | Planned:
     return Promise(config, record, test, request.node.user_properties, _workloads(config))
 
 
-# --- What is told ----------------------------------------------------------------------------------------
+# --- Output ----------------------------------------------------------------------------------------------
 
 
 def pytest_report_collectionfinish(config: pytest.Config) -> list[str]:
-    """Say what is going to be run, if anything is."""
+    """Return the header that describes the collected runs, if there are any."""
     return config.stash.get(_HEADER, [])
 
 
@@ -238,7 +246,7 @@ def _header(config: pytest.Config) -> list[str]:
             f"splitbrain: {value(config.option, 'system')} runs there already: its adapter installs, starts "
             f"and forms nothing{setting}"
         )
-    with suppress(SetupError):  # which the run will tell
+    with suppress(SetupError):  # the run reports it
         shaped_by = _test(config, *_plans(config)[0]).shaped_by(resolve.world(config.option))
         lines += [f"splitbrain: links are shaped by {shaped_by}"] * (shaped_by is not None)
     if value(config.option, "nemesis") == "none":

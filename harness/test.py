@@ -1,6 +1,6 @@
-"""A test, and what it is composed of: a workload, a nemesis package, the system and its options.
+"""`Test` and the protocols of its parts: workload, client, checker and nemesis.
 
-All of them are values, or classes without state: a test can be run, stored, and its history judged again.
+A test is immutable and holds no state of a run, so it can be run, stored, and used again to check a history.
 """
 
 from __future__ import annotations
@@ -24,37 +24,70 @@ from splitbrain.harness.verdict import Verdict, Violation
 from splitbrain.harness.worlds import Adopted, Cluster, SetupError, Shaping, World
 
 SINGLE_KEYS = frozenset({"linearizable", "consistent-prefix"})
-"""Consistency models of registers and sets: with fresh reads, and with stale ones."""
+"""The consistency models of registers and sets: one for fresh reads, and one for stale reads."""
 
 
 class Client(Protocol):
-    """One thread's connection to one node, for one workload."""
+    """A workload's connection to one node, used by one thread at a time. `Workload.open` creates it.
+
+    A client translates the workload's operations into calls to the system:
+
+        class RegisterClient:
+            def __init__(self, kv):
+                self.kv = kv
+
+            async def invoke(self, operation):
+                if operation.f == "read":
+                    return await self.kv.read(operation.key)
+                await self.kv.write(operation.key, operation.value)
+                return operation.value
+
+            async def close(self):
+                await self.kv.close()
+    """
 
     async def invoke(self, operation: Operation) -> Any:
-        """Do it, and return the value of the `ok` event (of a write: what was written); as a
-        `harness.history.Versioned` where the system tells the version as well.
+        """Perform the operation, and return the value of its `ok` event. A write returns the written value.
 
-        Raises `harness.systems.clients.Refused` if it has definitely not happened (a cas whose old value was
-        another, too: its `fail`), `Indeterminate` if that is not known. Anything else is a bug in the
-        client: it becomes `info`, and the run is not green. The run loop bounds the time it takes
-        by cancelling it.
+        Return a `Versioned` if the system also reports a version. The run loop cancels the call when the
+        operation timeout expires.
+
+        Raises `Refused` if the operation definitely had no effect, which includes a compare-and-set that
+        found another value. Raises `Indeterminate` if the outcome is unknown. Any other exception is a bug in
+        the client: the operation is recorded as `info`, and the run does not pass.
         """
         ...
 
-    async def close(self) -> None: ...
+    async def close(self) -> None:
+        """Close the connection. The harness does not use the client afterwards."""
+        ...
 
 
 class Checker(Protocol):
-    """What judges a history: the protocol of `checkers.Checker`."""
+    """A check of one property of a finished history. Any object with `name` and `check` is a checker.
+
+    class NonNegative:
+        name = "non-negative"
+
+        def check(self, history):
+            reads = [op for op in history.ops if op.type == "ok" and op.f == "read"]
+            if any(op.value < 0 for op in reads):
+                return Verdict(checker=self.name, valid="invalid", summary="A read was negative.")
+            return Verdict(checker=self.name, valid="valid", summary="No read was negative.")
+    """
 
     @property
-    def name(self) -> str: ...
+    def name(self) -> str:
+        """The name that identifies the checker in verdicts and reports."""
+        ...
 
-    def check(self, history: History) -> Verdict: ...
+    def check(self, history: History) -> Verdict:
+        """Check the history. Return an `unknown` verdict if the checker cannot decide."""
+        ...
 
 
 class Follower(Protocol):
-    """What judges a run as it goes: the protocol of `checkers.linearizability.online.Follower`."""
+    """An online checker, which sees each event during the run. See `checkers.linearizability.online`."""
 
     @property
     def name(self) -> str: ...
@@ -66,105 +99,132 @@ class Follower(Protocol):
 
 
 class Workload(Protocol):
-    """Client, generator and checkers for one promise. A value: all state is in clients and generators.
+    """The operations, clients and checkers that test one promise of a system.
 
-    A class that inherits from this one has the defaults of what it leaves out.
+    A subclass sets `name`, and implements `generator`, `probe`, `open` and `checkers`. The other members have
+    defaults. A workload must be stateless: state belongs in its clients and generators.
+
+        class Reads(Workload):
+            name = "reads"
+            claim = "a read never returns a negative number"
+
+            def generator(self, test):
+                return generator.repeat(Operation("read", key="x"))
+
+            def probe(self):
+                return Operation("read", key="x")
+
+            async def open(self, test, cluster, node):
+                return RegisterClient(await test.kv(cluster, node, "read"))
+
+            def checkers(self, test):
+                return [NonNegative()]
+
+    Run it with `--workload=my_module:Reads`.
     """
 
     name: str
+    """The name that `System.promises` and the store use for this workload."""
     time_limit: float = 16.0
-    """Seconds that the main phase takes if the command line does not say."""
+    """The default of `--time-limit`: the length of the main phase, in seconds."""
     rate: float = 100.0
-    """Operations per second of all clients together, if the command line does not say."""
+    """The default of `--rate`: operations per second, for all clients together."""
     models: frozenset[str] | None = None
-    """The consistency models that a system may promise of it (`harness.systems.Promise`); None: any name,
-    which is then for its checkers to understand."""
+    """The consistency models that a system's `Promise` may name for this workload. None accepts any name, and
+    leaves its meaning to the checkers."""
     claim: str | None = None
-    """What is claimed of every system that does not itself say what it promises of this workload."""
+    """The promise to check if the system declares none for this workload. With None, such a system is not
+    tested."""
 
     @abstractmethod
     def generator(self, test: Test) -> Source:
-        """The clients' operations; the run paces it (`rate`) and ends it (`time_limit`)."""
+        """Return the clients' operations for the main phase. The run applies `rate` and `time_limit`."""
         ...
 
     def long_fault_seconds(self, system: System, options: Options) -> float:
-        """How long one fault in two should last at least, for all its effects to be seen, the others being
-        brief. 0, as by default: whatever suits."""
+        """Return the minimum length of every second fault, for effects that are slow to appear.
+
+        The other faults are brief. The default, 0, leaves all lengths to the nemesis.
+        """
         return 0.0
 
     def final_generator(self, test: Test) -> Source:
-        """What clients do once everything is healed and the system has recovered (final reads), or None, as
-        by default."""
+        """Return the operations, such as final reads, that follow the recovery. By default there are none."""
         return None
 
     def waits(self, operation: Operation) -> float:
-        """Seconds that the operation asks the system to wait before it answers, as blocking queries do. 0, as
-        by default: an answer that takes a second is late."""
+        """Return how many seconds the operation asks the system to block, as a blocking query does.
+
+        That time does not count as a slow response. The default is 0.
+        """
         return 0.0
 
     @abstractmethod
     def probe(self) -> Operation:
-        """An operation that changes nothing, to find out whether a node serves."""
+        """Return a read-only operation that shows whether a node is serving requests."""
         ...
 
     def recovery_seconds(self, test: Test) -> float:
-        """How long `generator` goes on after the last heal at least, for the checkers to see a recovery.
+        """Return the minimum time that `generator` continues after the last heal, so checkers see the
+        recovery.
 
-        0, as by default: only until every node has answered again.
+        With the default, 0, it only continues until every node has responded again.
         """
         return 0.0
 
     @abstractmethod
     async def open(self, test: Test, cluster: Cluster, node: str) -> Client:
-        """Open a client of the node. `Refused` or OSError if it does not take connections."""
+        """Open a client for the node. Raises `Refused` or OSError if the node does not accept connections."""
         ...
 
     @abstractmethod
     def checkers(self, test: Test) -> Sequence[Checker]:
-        """What judges the history. Must need nothing but `test` (a stored run is checked again later)."""
+        """Return the checkers of the history. They may depend only on `test`: stored runs are checked
+        again."""
         ...
 
 
 @runtime_checkable
 class Followed(Protocol):
-    """A workload whose promise can be judged while the run goes on."""
+    """A workload that has online checkers, which can find a violation during the run."""
 
     def followers(self, test: Test) -> Sequence[Follower]: ...
 
 
 def followers(test: Test) -> Sequence[Follower]:
-    """What follows a run of the test; nothing if its promise can only be judged when the run is over."""
+    """Return the workload's online checkers; none if it can only be checked after the run."""
     return test.workload.followers(test) if isinstance(test.workload, Followed) else ()
 
 
 @dataclass(frozen=True, slots=True)
 class Environment:
-    """What a nemesis may touch."""
+    """The cluster and the shared state that the nemeses of a run act on."""
 
     cluster: Cluster
     system: System
     options: Options
     random: Random
     changed: dict[str, Options] = field(default_factory=dict)
-    """Those of nodes that have others now: they were upgraded."""
+    """The new options of each node that has been upgraded."""
     one: str | None = None
-    """Whom a fault hits that hits one node; None: any."""
+    """The target of single-node faults. None allows any node."""
     where: Options | None = None
-    """The datacenter whose servers a fault hits; None: any one's."""
+    """The datacenter whose servers faults target. None allows any datacenter."""
     taken: set[str] = field(default_factory=set)
-    """Nodes that are being changed, and that nobody else may start: their disks may be elsewhere."""
+    """The nodes that a fault is changing. Other faults must not start them, because their disks may be
+    detached."""
     started: list[str] = field(default_factory=list)
     """Nodes that were started since the last start or stop of a fault. The run records and clears them."""
     plans: list[tuple[float, str, Any]] = field(default_factory=list)
-    """The steps of the operation under way that take time, each as the event loop's time, a function and a
-    value in full. A run that ends meanwhile records them, so that its scenario can repeat them."""
+    """The planned steps of a slow nemesis operation, as (event loop time, function, resolved value). If the
+    run ends during the operation, it records them so that its scenario can repeat them."""
     lookups: Lookups = field(default_factory=Lookups)
     _starting: dict[str, asyncio.Lock] = field(default_factory=dict)
 
     async def start(self, node: str) -> None:
-        """Start the node's agent again over its data, if it does not run. Raises SetupError.
+        """Restart the node on its existing data, unless it is running. Raises SetupError.
 
-        The ends of several faults may want it at a time: then it is started once.
+        If several faults end at the same time, the node is only started once.
         """
         async with self._starting.setdefault(node, asyncio.Lock()):
             if self.cluster.running(node):
@@ -176,30 +236,31 @@ class Environment:
             self.started.append(node)
 
     def runs(self, node: str) -> Options:
-        """What the node is started with: by an upgrade something else than the others."""
+        """Return the options to start the node with. They differ from the run's after an upgrade."""
         return self.changed.get(node, self.options)
 
 
 class Nemesis(Protocol):
-    """Does the damage that operations name, and undoes it."""
+    """A fault injector: it performs the operations that start and stop faults."""
 
     fs: frozenset[str]
-    """The functions it understands."""
+    """The operation functions that this nemesis handles."""
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
-        """Do it; returns the value of the completion: what was done, in full. Raises InjectionError."""
+        """Start or stop a fault, and return the resolved value: exactly what was done. Raises
+        InjectionError."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """How to draw one kind of fault: a shaded stretch from an event of `start` to the next one of `stop`."""
+    """How charts draw one kind of fault: a shaded band from a `start` event to the next `stop` event."""
 
     name: str
     start: frozenset[str]
     stop: frozenset[str]
     colour: str
-    """As CSS: "#d62728"."""
+    """A CSS colour, such as "#d62728"."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,100 +270,120 @@ class SpareFaults:
     draw: Callable[[int, int], Source]
     """Takes the number of the attempt and the run's time in nanoseconds, and returns a schedule."""
     seconds: float
-    """The length of such a schedule."""
+    """The length of each schedule that `draw` returns."""
 
 
 @dataclass(frozen=True, slots=True)
 class Package:
-    """A nemesis with everything that belongs to it. Packages compose: `nemesis.compose`."""
+    """A nemesis with its schedule, its healing operations and its chart marks. See `nemesis.compose`."""
 
     name: str
     capabilities: frozenset[str]
-    """What the world must be able to do."""
+    """The capabilities that the world must have."""
     nemesis: Nemesis
     generator: Source
-    """When to do what."""
+    """The schedule of faults."""
     final_generator: Source
-    """Operations that undo everything that may have been done; harmless if nothing was."""
+    """Operations that heal every possible fault. They are harmless if no fault is active."""
     marks: tuple[Mark, ...]
     core: Source = None
-    """What takes some nodes out after the heal (its completion says {"nodes": ...}), if the others should
-    first recover without them. `final_generator` has to bring them back."""
+    """Operations that take some nodes down after the heal, so that the rest must first recover without them.
+    The completion's value is `{"nodes": ...}`. `final_generator` must bring those nodes back."""
     asked: tuple[frozenset[str], ...] = ()
-    """Kinds of faults (`harness.faults.timeline`) of which, for each set, one at least must take effect: else
-    the run has not tested what it was to test."""
+    """Sets of fault kinds (`harness.faults.timeline`). At least one kind of each set must take effect, or the
+    run has not tested what the user requested."""
     safety_only: bool = False
-    """The faults go beyond what a system can be expected to come back from: nothing but safety is judged."""
+    """Whether the faults exceed what a system can be expected to recover from, so that only safety is
+    checked."""
     wants: frozenset[str] = frozenset()
-    """What a world may be able to do for more of its faults. It does without, and says so if somebody could
-    change that."""
+    """Optional capabilities that enable more faults. The package runs without them, and reports those that
+    the user could enable."""
     skipped: Mapping[str, str] = field(default_factory=dict)
-    """Faults asked for (by `all`) that this world cannot do, and why: said aloud in header and report."""
+    """The faults that `all` requested but this world cannot inject, with the reasons. The header and the
+    report list them."""
     spare: Mapping[str, SpareFaults] = field(default_factory=dict)
-    """By kind."""
+    """The spare faults of each kind."""
 
     @property
     def kinds(self) -> frozenset[str]:
-        """The kinds of fault that its nemesis can start."""
+        """The kinds of fault that the package's nemesis can start."""
         return frozenset(kind_name(f) for f in self.nemesis.fs if is_start(f))
 
 
 @dataclass(frozen=True, slots=True)
 class Script:
-    """What happens in a run, spelt out, in place of what generators would draw."""
+    """The explicit operations and faults of a replayed run. They replace the generators."""
 
     operations: Source
-    """The clients', with their times, up to the end of the recovery."""
+    """The clients' operations with their times, up to the end of the recovery."""
     faults: Source
-    """The nemesis's in the main phase, with their times."""
+    """The nemesis operations of the main phase, with their times."""
     final: bool
     """Whether the workload's final operations follow."""
     recovered_ns: int = 0
-    """Before this the recovery is not over."""
+    """The earliest time at which the recovery may end."""
     healed_ns: int = 0
-    """Before this the heal does not begin, also if no operation is left. If 0, the script does not know the
-    times of the run's phases, and each phase ends with its last operation."""
+    """The earliest time at which the heal may begin, even if no operation is left. If 0, the script has no
+    phase times, and each phase ends with its last operation."""
     rejoined_ns: int = 0
-    """Before this the nodes that the core has to do without do not come back."""
+    """The earliest time at which the nodes that `Package.core` took down may return."""
     lookups: Sequence[Lookup] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Test:
-    """Everything that determines a run."""
+    """The immutable description of one run: system, workload, nemesis and parameters.
 
-    __test__: ClassVar[bool] = False  # pytest takes classes named Test... for its own
+    The harness builds it from the command line, and passes it to the workload's methods:
+
+        async def open(self, test, cluster, node):
+            return RegisterClient(await test.kv(cluster, node, "read", "write"))
+    """
+
+    __test__: ClassVar[bool] = False  # keeps pytest from collecting this class
 
     name: str
-    """As in the store: "register-partition"."""
+    """The name of the test in the store, such as "register-partition"."""
     system: System
+    """The adapter of the system under test."""
     options: Options
+    """The nodes and settings that the adapter receives."""
     workload: Workload
     nemesis: Package
     concurrency: int
+    """The number of client threads."""
     rate: float
+    """Operations per second, for all clients together."""
     time_limit: float
+    """The length of the main phase, in seconds."""
     operation_timeout: float
+    """Seconds until an operation is cancelled and recorded as `info`."""
     seed: int
+    """The seed of the run's random choices."""
     script: Script | None = None
+    """The operations and faults to replay. With None, the generators draw them."""
 
     @property
     def nodes(self) -> tuple[str, ...]:
+        """The names of all nodes."""
         return self.options.nodes
 
     @property
     def final_threads(self) -> int:
-        """How many threads do the final operations: at least one for each node."""
+        """The number of threads for the final operations: at least one per node."""
         return max(self.concurrency, len(self.nodes))
 
     async def kv(self, cluster: Cluster, node: str, *methods: str) -> Any:
-        """Open one of the system's clients, which has these methods. SetupError if it lacks one."""
+        """Open the adapter's client for a node. Raises SetupError if the client lacks one of `methods`.
+
+        On an adopted cluster, the client keeps its keys under a prefix that is unique to the run.
+        """
         client = await self.system.kv(cluster, self.options, node)
         self.demand(client, *methods)
         return Below(f"splitbrain/{cluster.run_name}/", client) if isinstance(cluster, Adopted) else client
 
     def demand(self, client: Any, *methods: str) -> None:
-        """SetupError if the client lacks one of these methods."""
+        """Raise SetupError unless the client has each of `methods` as a coroutine function."""
         client_type = type(client)
         for name in methods:
             method = getattr(client, name, None)
@@ -320,18 +401,20 @@ class Test:
 
     @property
     def promise(self) -> Promise | None:
-        """What is judged: what the system promises of the workload, or else what the workload claims."""
+        """The promise to check: the system's promise for the workload, or else the workload's `claim`."""
         promised = self.system.promises(self.options).get(self.workload.name)
         return promised or (Promise(self.workload.claim) if self.workload.claim else None)
 
     @property
     def fresh(self) -> bool:
-        """Whether no read of a single key may be stale."""
+        """Whether single-key reads must never be stale."""
         return self.promise is None or self.promise.fresh
 
     def shaped_by(self, world: World) -> str | None:
-        """What shapes links in this run; None if nobody does, or the world has no choice. Raises
-        SetupError."""
+        """Return the name of the mechanism that shapes links in this run. Raises SetupError.
+
+        Returns None if the run shapes no link, or if the world has only one mechanism.
+        """
         shaped = (
             self.options.distances()
             or NETWORK.name in self.nemesis.kinds
@@ -340,9 +423,10 @@ class Test:
         return world.shaped_by() if shaped and isinstance(world, Shaping) else None
 
     def random(self, purpose: str) -> Random:
-        """A stream of randomness of its own for each purpose, from the seed."""
+        """Return a random number generator derived from the seed. Each `purpose` gets an independent
+        stream."""
         return Random(f"{self.seed}/{purpose}")
 
     def node(self, thread: int) -> str:
-        """The node that a client thread talks to."""
+        """Return the node that a client thread connects to."""
         return self.nodes[thread % len(self.nodes)]

@@ -1,9 +1,9 @@
-"""The correctness suite: what the system promises, it keeps, under the nemesis of the command line.
+"""The correctness suite: checks that the system keeps its promises under the selected nemesis.
 
     pytest harness/ --nemesis=partition
 
-One test for each workload (`--workload`) and nemesis (`--nemesis`), or for each run of a night (`--nightly`);
-the options are in `harness.options`.
+There is one test for each workload (`--workload`), or for each run of a night (`--nightly`).
+`harness.options` defines the options.
 """
 
 from __future__ import annotations

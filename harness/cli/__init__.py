@@ -44,7 +44,7 @@ from splitbrain.harness.terminal import printable
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the command line; returns the exit code."""
+    """Run the command line, and return the exit code."""
     words = list(sys.argv[1:] if arguments is None else arguments)
     if words[:1] == ["test"] and not {"-h", "--help"} & set(words):
         return _test(words[1:])
@@ -114,7 +114,7 @@ def _parser() -> argparse.ArgumentParser:
 
 
 def _test(words: Sequence[str]) -> int:
-    """The suite, in the current directory, by a command line for pytest."""
+    """Run the suite through pytest in the current directory. Suggest corrections for misspelled options."""
     import pytest
 
     from splitbrain.harness import options as run_options

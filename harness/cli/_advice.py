@@ -21,11 +21,12 @@ _CHECKERS: Mapping[str, Collection[str]] = {
     "rw-register": {"txn"},
     "unique-ids": {"generate"},
 }
-"""The functions of the checkers that are no models of linearizability, and so declare none."""
+"""The functions of each checker that is not a linearizability model, and so does not declare them."""
 
 
 class NotJudged:
-    """Takes the place of the default model where `doubt_register` has a doubt."""
+    """A checker that returns `unknown`. It replaces the default model if the history may not be of a
+    register."""
 
     name = "linearizable"
 
@@ -34,9 +35,9 @@ class NotJudged:
 
 
 def advise(history: History, model: str, models: Mapping[str, Collection[str]]) -> str | None:
-    """Return the next step, or None if `model` has all functions of the history or declares none.
+    """Suggest an option for a history that uses functions which `model` lacks, or else return None.
 
-    `models` has the functions of each model of linearizability.
+    `models` maps each linearizability model to its functions.
     """
     functions = {**_CHECKERS, **{name: known for name, known in models.items() if known}}
     used = {history.fs[f] for f in set(history.operations.f.tolist())}
@@ -55,7 +56,7 @@ def advise(history: History, model: str, models: Mapping[str, Collection[str]]) 
 
 
 def doubt_register(history: History) -> str | None:
-    """Return why reads and writes are probably not those of a register, with the next step; or None.
+    """Return advice if the history's reads and writes are probably not those of a register, or else None.
 
     Jepsen's long-fork, comments and sequential tests use the same functions, and would all be `invalid`.
     """

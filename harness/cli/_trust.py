@@ -9,7 +9,8 @@ Command = Callable[[argparse.Namespace], int]
 
 
 def add_trust(parser: argparse.ArgumentParser, command: Command, allows: str) -> None:
-    """Make `command` the parser's action, and add `--trust`, which `allows` what the help then says."""
+    """Make `command` the parser's action, and add `--trust`. `allows` is the start of the option's help
+    text."""
 
     def run(options: argparse.Namespace) -> int:
         from splitbrain.harness.store import paths

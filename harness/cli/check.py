@@ -200,16 +200,16 @@ def _headline(results: Results) -> list[str]:
 
 
 def _histories(path: Path) -> list[Path]:
-    """Return the run directories and files that an argument means."""
+    """Return the runs or history files at a path, which may be a store."""
     if not path.is_dir() or (path / "history.jsonl").exists():
         return [path]
     return files.runs_in(path)
 
 
 def _checker(options: argparse.Namespace, default: str = _DEFAULT_MODEL, *, ours: bool = False) -> Checker:
-    """Build the checker for `--model`. `ours`: splitbrain recorded the history, so its objects began empty.
+    """Build the checker for `--model`. Raises UnknownModel or ValueError.
 
-    Raises UnknownModel, ValueError.
+    `ours` means that splitbrain recorded the history, so its objects began empty.
     """
     from splitbrain.checkers._common.values import FOUND_OUT
     from splitbrain.checkers.catalogue import checker_named, holding
@@ -244,7 +244,7 @@ def _checker(options: argparse.Namespace, default: str = _DEFAULT_MODEL, *, ours
 
 
 def _functions(model: str) -> Collection[str]:
-    """Return the functions of a model of linearizability; other checkers declare none."""
+    """Return the functions of a linearizability model. Other checkers declare none."""
     from splitbrain.checkers.catalogue import NAMES
     from splitbrain.checkers.linearizability.models import model_named
 
@@ -252,7 +252,10 @@ def _functions(model: str) -> Collection[str]:
 
 
 def _default_model(history: History) -> str:
-    """Choose `kv` for gets with appends. The reader has renamed plain gets and puts for a register."""
+    """Return `kv` for a history of gets and appends, or else the register model.
+
+    The reader has already renamed plain gets and puts to a register's reads and writes.
+    """
     functions = {history.fs[f] for f in set(history.operations.f.tolist())} if "get" in history.fs else set()
     return "kv" if functions and functions <= set(_functions("kv")) else _DEFAULT_MODEL
 

@@ -47,10 +47,11 @@ def _clean(options: argparse.Namespace) -> int:
         complain(printable(f"splitbrain clean: {error}; nothing was deleted"))
         return BROKEN_INPUT
     seen: dict[str, int] = {}
-    for directory in runs(options.store):  # the newest first
+    for directory in runs(options.store):  # newest first
         test = directory.parent.name
         seen[test] = seen.get(test, 0) + 1
-        if seen[test] > options.keep and not file_locks.held(directory / LOCK):  # else it is still running
+        # A run that holds its lock is still in progress.
+        if seen[test] > options.keep and not file_locks.held(directory / LOCK):
             shutil.rmtree(directory)
             say(f"deleted {directory}")
     for folder in [options.store, *options.store.iterdir()]:
@@ -58,7 +59,7 @@ def _clean(options: argparse.Namespace) -> int:
         if (folder == options.store or not folder.is_symlink()) and link.is_symlink() and not link.exists():
             link.unlink()
     if index.exists(options.store):
-        index.refresh(options.store, sys.stderr, again=True)  # without links to what is gone
+        index.refresh(options.store, sys.stderr, again=True)  # drop links to the deleted runs
     return 0
 
 

@@ -12,7 +12,7 @@ _BROKEN_INPUT = 65
 
 
 def add(commands: Any) -> None:
-    """Add the command to the subparsers of `splitbrain`."""
+    """Add `hosts` to the subparsers of `splitbrain`."""
     parser = commands.add_parser("hosts", help="list the machines that --hosts means; connects to nothing")
     parser.add_argument(
         "hosts",

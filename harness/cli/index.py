@@ -1,4 +1,4 @@
-"""`splitbrain index`, `serve` and `compare`.
+"""The commands that browse a store: `splitbrain index`, `serve` and `compare`.
 
 Exit codes: 0, 64 for wrong usage, 65 for a store that cannot be read or written.
 """
@@ -20,7 +20,7 @@ _TRUST = "follow symbolic links that leave the store"
 
 
 def add(commands: Any) -> None:
-    """Add the three commands to the parser's."""
+    """Add `index`, `serve` and `compare` to the subparsers of `splitbrain`."""
     index = commands.add_parser("index", help="rebuild the index pages of a store")
     add_trust(index, _index, _TRUST)
 

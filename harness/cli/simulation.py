@@ -1,7 +1,7 @@
-"""`splitbrain sweep`, `replay` and `shrink`.
+"""The commands that work with seeds and scenarios: `splitbrain sweep`, `replay` and `shrink`.
 
-Exit codes are those of `splitbrain check`; of a sweep, that of the weightiest outcome; 130 after Ctrl-C, but
-for a sweep that had found a failure by then.
+The exit codes are those of `splitbrain check`. A sweep exits with the code of its most severe outcome. After
+Ctrl-C the code is 130, unless a sweep had already found a failure.
 """
 
 from __future__ import annotations
@@ -35,13 +35,13 @@ if TYPE_CHECKING:
     from splitbrain.harness.simulation.sweep import Plan
 
 INTERRUPTED = 130
-"""As a shell says of what SIGINT has ended."""
+"""The exit code after Ctrl-C. Shells use the same code for a process that SIGINT ended."""
 
 _TRUST = "run any code and commands that the scenario names"
 
 
 def add(commands: Any) -> None:
-    """Add the three commands to the parser's."""
+    """Add `sweep`, `replay` and `shrink` to the subparsers of `splitbrain`."""
     sweep = commands.add_parser("sweep", help="run many seeds in the simulator, and keep every failure")
     sweep.add_argument(
         "--seeds",
@@ -107,9 +107,9 @@ def _with_modules_beside(command: Command, options: argparse.Namespace) -> int:
 
 
 def _plan(options: argparse.Namespace) -> Plan:
-    """Return the plan of the workloads that the system promises.
+    """Return the sweep's plan, with only the workloads that the system makes a promise for.
 
-    Raises WrongOption, UnknownName, NemesisError.
+    Raises WrongOption, UnknownName or NemesisError.
     """
     import msgspec
 
@@ -146,7 +146,7 @@ def _complain(line: str, code: int) -> int:
 
 
 def _plainly(error: Exception) -> str:
-    """Of a file that cannot be read, which and why; without numbers."""
+    """Format an error for the user. A file error gives the path and the reason, without the errno."""
     if isinstance(error, OSError) and error.filename is not None:
         return f"{error.filename}: {error.strerror}"
     return str(error)
@@ -236,7 +236,7 @@ def _replay(options: argparse.Namespace) -> int:
         if not options.trust:
             check_trust(scenario, options.scenario, options.world)
         world = options.world or scenario.world
-        scenario.test(world)  # so that what cannot be run is told before anything else
+        scenario.test(world)  # report an invalid scenario before printing anything
         _say_lines(words.script(scenario))
         directory, results, notes = replay(scenario, world, options.store, trusted=options.trust)
     except (BrokenScenario, Untrusted) as error:
@@ -277,7 +277,7 @@ def _shrink(options: argparse.Namespace) -> int:
     def on_progress(scenario: Scenario, runs: int) -> None:
         nonlocal small
         small = scenario
-        with suppress(OSError):  # told at the end
+        with suppress(OSError):  # reported at the end
             write(scenario, out)  # any signal may end the search
         sys.stderr.write(f"\r{runs:5} runs: {scenario.size()}".ljust(79))
         sys.stderr.flush()
@@ -309,7 +309,7 @@ def _shrink(options: argparse.Namespace) -> int:
     except (WrongOption, UnknownName, NemesisError, ValueError, OSError) as error:
         return _complain(f"splitbrain shrink: {_plainly(error)}", USAGE_ERROR)
     out = options.out or path.with_suffix(".small.json")
-    if not out.parent.is_dir():  # told before it takes minutes
+    if not out.parent.is_dir():  # fail before the slow search
         return _complain(f"splitbrain shrink: {out}: there is no folder {out.parent}", USAGE_ERROR)
     try:
         if record is not None:
@@ -331,7 +331,7 @@ def _shrink(options: argparse.Namespace) -> int:
     try:
         write(small, out)
         kept = f"scenario: {out}"
-    except OSError as error:  # what was found must not be lost: it is in the test, too
+    except OSError as error:  # keep going: the printed test also contains the result
         kept = f"the scenario could not be written: {error}"
     if small.world == "sim":
         _say_lines(f"{words.script(small, None if interrupted else simulate(small))}\n\n{words.test(small)}")

@@ -33,9 +33,9 @@ if TYPE_CHECKING:
 
 RUNS = 3
 FILE, TABLE = "survey.json", "survey.md"
-"""In the store."""
+"""The names of the survey's results and table in the store."""
 _MARK = "| system | known result |"
-"""How the table begins. The page may have other tables of systems."""
+"""The start of the table's header. It tells the table from others on the same page."""
 _DIFFERS, _UNTRIED, _USAGE_ERROR, _INTERRUPTED = 1, 2, 64, 130
 
 
@@ -43,13 +43,13 @@ class Run(msgspec.Struct, kw_only=True):
     """One run of a row. The first has seed 1, the second seed 2, and so on."""
 
     folder: str
-    """Relative to the store."""
+    """The run's directory, relative to the store."""
     version: str
     outcome: str
     matches: bool
-    """Whether it shows the known result."""
+    """Whether the run shows the known result."""
     findings: list[str]
-    """Its report in short."""
+    """A short summary of the run's problems and verdicts."""
 
 
 class Row(msgspec.Struct, kw_only=True):
@@ -59,7 +59,7 @@ class Row(msgspec.Struct, kw_only=True):
     known: Known
     runs: list[Run] = []
     missing: str = ""
-    """Why there was no run."""
+    """The reason why the row could not be run, if any."""
 
     @property
     def contradicted(self) -> bool:
@@ -78,7 +78,7 @@ class Row(msgspec.Struct, kw_only=True):
 
 
 def add(commands: Any) -> None:
-    """Add the command to the parser's."""
+    """Add `survey` to the subparsers of `splitbrain`."""
     survey = commands.add_parser("survey", help="reproduce the known results of real systems, as a table")
     survey.add_argument("systems", nargs="*", metavar="SYSTEM", help="only these (default: all)")
     survey.add_argument("-k", default="", metavar="TEXT", help="only rows with TEXT in sentence or options")
@@ -187,7 +187,7 @@ def _findings(results: Results) -> Iterator[str]:
 
 
 def write(new: Row, root: Path, table: Path) -> None:
-    """Add the row to the store's, and replace the table in its page.
+    """Save the row in the store's survey, and rewrite the table in the page `table`.
 
     A table in the store links to the runs' reports. A table elsewhere is published without the store, so it
     links to short reports, which are written beside it.

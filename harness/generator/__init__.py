@@ -1,36 +1,45 @@
-"""Generators: operations over time, as immutable values.
+"""Generators: immutable values that decide which operations happen, when, and on which thread.
+
+    from splitbrain import Operation, generator as gen
+
+    reads = gen.repeat(Operation("read"))
+    writes = (Operation("write", value) for value in itertools.count())
+    source = gen.time_limit(30, gen.stagger(0.1, gen.mix(reads, writes)))
 
 Rules
 -----
-1. A generator is a value. `op(context)` says what to do next and does nothing; it returns
-   `(operation, next)`, `PENDING` (nothing now: ask again after the next event) or `None` (exhausted).
-2. An operation may lie in the future (`operation.time > context.time`). Whoever asked then waits, forgets
-   `next`, and asks again: an event may have come in between.
-3. `update(context, event)` tells a generator of an invocation or completion; it returns the generator to go
-   on with. Generators hear of events that they did not cause.
-4. Time is integer nanoseconds since the run began. Durations given by people are seconds, as in asyncio.
-5. Randomness comes out of `context.random` alone. `keyed(name, ...)` gives a generator a stream of its own,
-   so that a change in one part of a test does not reshuffle the others.
+1. A generator is immutable, and `op(context)` has no side effects. It returns `(operation, next)`,
+   `PENDING` (nothing yet: call again after the next event) or `None` (exhausted).
+2. An operation may be in the future (`operation.time > context.time`). The caller then discards `next`,
+   waits, and calls `op` again, because an event may have happened in between.
+3. `update(context, event)` passes an invocation or completion to a generator, and returns the generator to
+   continue with. A generator also receives events that it did not cause.
+4. Times are integer nanoseconds since the run began. Durations in arguments are seconds, as in asyncio.
+5. All randomness comes from `context.random`. `keyed(name, ...)` gives a generator its own stream, so that
+   a change in one part of a test does not change the draws of the others.
 
-Theory of operation
--------------------
-A *thread* is a place in the run that does one operation at a time: the clients' threads are 0 up to
-concurrency - 1, and one is called "nemesis". A *process* is the logical identity of a thread: after an
-operation of unknown outcome, a client's thread goes on as process + concurrency, so thread = process mod
-concurrency. The context knows which threads are free; sets of threads are bit masks (bit i for thread i, bit
-`concurrency` for the nemesis), so that narrowing a context to some threads is one `&`.
+Threads and processes
+---------------------
+A *thread* performs one operation at a time. Client threads are numbered from 0 to concurrency - 1, and one
+more thread is called "nemesis". A *process* is a thread's identity in the history. After an indeterminate
+operation, a client thread continues as process + concurrency, so thread = process mod concurrency.
 
-Wherever a generator is expected, these literals are too (`lift` turns them into generators):
+The context tracks which threads are free. A set of threads is a bit mask (bit i for thread i, bit
+`concurrency` for the nemesis), so restricting a context to some threads takes one `&`.
 
-- `None`: exhausted.
-- an `Operation`: once; time and a free process are filled in.
-- an iterable: each of its elements, one after another.
-- a function of no argument, or of the context: what it returns, which is any of these; when that is exhausted
-  the function is called again, until it returns None.
+Sources
+-------
+Wherever a generator is expected, these literals are accepted too (`lift` converts them):
 
-The model is Jepsen's `jepsen.generator` (github.com/jepsen-io/generator), and so are the combinators' names
-and meanings; where one differs, its docstring says so. `harness.generator.simulate` runs any generator in
-virtual time. As in Jepsen, code reads best with `from splitbrain import generator as gen`.
+- `None`: no operations.
+- an `Operation`: emitted once, with the time and a free process filled in.
+- an iterable of sources: each source in turn.
+- a function that takes no argument or the context, and returns a source. When that source is exhausted, the
+  function is called again, until it returns None.
+
+The design, and the combinators' names and meanings, follow Jepsen's `jepsen.generator`
+(github.com/jepsen-io/generator). A combinator's docstring notes any difference. `harness.generator.simulate`
+runs a generator in virtual time.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Combinators for choice: which of several generators, and on which threads.
+"""Combinators that choose between generators, or assign generators to threads.
 
 Each takes sources (`harness.generator.lift`) and returns a generator.
 """
@@ -28,9 +28,9 @@ from splitbrain.harness.generator.core import (
 from splitbrain.harness.history import NEMESIS, Op
 
 
-# --- Which of several --------------------------------------------------------------------------------
+# --- Choosing a generator ----------------------------------------------------------------------------
 class _Soonest:
-    """Picks the earliest of several steps; among equals, each with a chance in proportion to its weight."""
+    """A selector of the earliest step offered. Ties are broken at random, in proportion to their weights."""
 
     __slots__ = ("context", "pending", "step", "weight", "which")
 
@@ -82,12 +82,12 @@ class _AnyOf(msgspec.Struct, frozen=True):
 
 
 def any_of(*sources: Source) -> Generator:
-    """The soonest operation of any source; ends when all have ended."""
+    """Emit the earliest operation of any source, until all sources are exhausted."""
     return _AnyOf(tuple(lift(source) for source in sources), "all")
 
 
 def shortest_any(*sources: Source) -> Generator:
-    """The soonest operation of any source; ends when the first of them ends."""
+    """Emit the earliest operation of any source, until one source is exhausted."""
     return _AnyOf(tuple(lift(source) for source in sources), "first")
 
 
@@ -119,9 +119,9 @@ class _Mix(msgspec.Struct, frozen=True):
 
 
 def mix(*sources: Source) -> Generator:
-    """A random one of the sources each time; ends when all have ended. Sources do not hear of events.
+    """Draw each operation from a random source, until all are exhausted. The sources receive no events.
 
-    (Unlike Jepsen's, it does not stall while the one it drew is pending: the next in order goes instead.)
+    Unlike Jepsen's `mix`, this does not stall if the chosen source is pending: it tries the next one.
     """
     return _Mix(tuple(lift(source) for source in sources))
 
@@ -143,22 +143,23 @@ class _FlipFlop(msgspec.Struct, frozen=True):
 
 
 def flip_flop(first: Source, second: Source) -> Generator:
-    """An operation of the first, one of the second, and so on; ends as soon as the next one has none."""
+    """Alternate between the operations of two sources. Stop when the source whose turn it is has none
+    left."""
     return _FlipFlop((lift(first), lift(second)), 0)
 
 
-# --- On which threads --------------------------------------------------------------------------------
+# --- Choosing threads --------------------------------------------------------------------------------
 
 
 def _mask(predicate: Callable[[Thread], bool], concurrency: int, threads: int) -> int:
-    """Those of the threads that the predicate takes."""
+    """Return the mask of those `threads` that satisfy the predicate."""
     names = [*range(concurrency), NEMESIS]
     return sum(1 << i for i, name in enumerate(names) if threads >> i & 1 and predicate(name))
 
 
 class _OnThreads(Wrapper, frozen=True):
     mask: Callable[[int, int], int]
-    """Which of so many clients and these threads."""
+    """Maps the concurrency and the mask of available threads to the mask of selected threads."""
 
     def op(self, context: Context) -> Step:
         mask = self.mask(context.concurrency, context.threads)
@@ -176,11 +177,11 @@ class _OnThreads(Wrapper, frozen=True):
 
 
 def on_threads(predicate: Callable[[Thread], bool], source: Source) -> Generator:
-    """The source on the threads that the predicate takes; it hears of their events alone.
+    """Restrict the source to the threads that satisfy the predicate. It receives only their events.
 
-    The predicate must always say the same of a thread.
+    The predicate must be pure, because its results are cached.
     """
-    # What is remembered goes with the generator: a predicate may hold on to the whole run.
+    # The cache belongs to the generator. A global one would keep alive all that a predicate refers to.
     return _OnThreads(lift(source), cache(partial(_mask, predicate)))
 
 
@@ -193,17 +194,17 @@ def _is_nemesis(thread: Thread) -> bool:
 
 
 def clients(source: Source) -> Generator:
-    """The source on the clients' threads."""
+    """Restrict the source to the client threads."""
     return on_threads(_is_client, source)
 
 
 def nemesis(source: Source) -> Generator:
-    """The source on the nemesis's thread."""
+    """Restrict the source to the nemesis thread."""
     return on_threads(_is_nemesis, source)
 
 
 class _Each(msgspec.Struct, frozen=True):
-    """A copy of `fresh` for every thread (or process) that came up so far; the others' is `fresh` itself."""
+    """A generator that gives each thread or process its own copy of `fresh`, created on first use."""
 
     fresh: Generator
     by: Literal["thread", "process"]
@@ -233,19 +234,19 @@ class _Each(msgspec.Struct, frozen=True):
 
 
 def each_thread(source: Source) -> Generator:
-    """Every thread does the whole source by itself."""
+    """Run an independent copy of the source on every thread."""
     return _Each(lift(source), "thread", {})
 
 
 def each_process(source: Source) -> Generator:
-    """Every process does the whole source by itself: a thread whose process crashed begins again."""
+    """Run an independent copy of the source in every process. After a crash, a thread starts a new copy."""
     return _Each(lift(source), "process", {})
 
 
 class _Reserve(msgspec.Struct, frozen=True):
     counts: tuple[int, ...]
     sources: tuple[Generator, ...]
-    """One for each count, and the default."""
+    """One generator for each count, followed by the default generator."""
     everyone: int = 0
     masks: tuple[int, ...] = ()
 
@@ -285,9 +286,10 @@ class _Reserve(msgspec.Struct, frozen=True):
 
 
 def reserve(*reservations: tuple[int, Source], default: Source = None) -> Generator:
-    """`reserve((5, writes), (2, cas), default=reads)`: five threads write, the next two cas, the rest read.
+    """Assign a fixed number of threads to each source, and the remaining threads to `default`.
 
-    Among operations for the same time, each generator has a chance in proportion to its threads.
+    With `reserve((5, writes), (2, cas), default=reads)`, five threads write, two compare-and-set, and the
+    rest read. Operations for the same time are chosen at random, weighted by their sources' thread counts.
     """
     counts = tuple(count for count, _ in reservations)
     return _Reserve(counts, (*(lift(source) for _, source in reservations), lift(default)))

@@ -1,4 +1,4 @@
-"""Combinators for order, number and content: which operations there are, and how often.
+"""Combinators that sequence, repeat, limit and transform the operations of generators.
 
 Each takes sources (`harness.generator.lift`) and returns a generator.
 """
@@ -28,21 +28,21 @@ from splitbrain.harness.history import Op
 _log = logging.getLogger("splitbrain.harness.generator")
 
 
-# --- One after another -------------------------------------------------------------------------------
+# --- Sequencing --------------------------------------------------------------------------------------
 
 
 def concat(*sources: Source) -> Generator:
-    """The operations of each source, one source after another."""
+    """Emit all operations of each source, one source after another."""
     return lift(list(sources))
 
 
 def then(first: Source, second: Source) -> Generator:
-    """`first`; when it is exhausted and every thread is free, `second`."""
+    """Emit `first`, wait until every thread is free, and then emit `second`."""
     return concat(first, synchronize(second))
 
 
 def phases(*sources: Source) -> Generator:
-    """Each source in turn, none before every thread is free."""
+    """Emit each source in turn, waiting until every thread is free before each one."""
     return lift([synchronize(source) for source in sources])
 
 
@@ -52,11 +52,11 @@ class _Synchronize(Wrapper, frozen=True):
 
 
 def synchronize(source: Source) -> Generator:
-    """`source`, once all threads are free together."""
+    """Wait until all threads are free at the same time, and then emit the source."""
     return _Synchronize(lift(source))
 
 
-# --- How often ---------------------------------------------------------------------------------------
+# --- Repeating and limiting --------------------------------------------------------------------------
 
 
 class _Limit(Wrapper, frozen=True):
@@ -70,12 +70,12 @@ class _Limit(Wrapper, frozen=True):
 
 
 def limit(count: int, source: Source) -> Generator:
-    """At most `count` operations of the source."""
+    """Emit at most `count` operations of the source."""
     return _Limit(lift(source), count)
 
 
 def once(source: Source) -> Generator:
-    """One operation of the source."""
+    """Emit only the first operation of the source."""
     return limit(1, source)
 
 
@@ -90,9 +90,9 @@ class _Repeat(Wrapper, frozen=True):
 
 
 def repeat(source: Source, count: int = -1) -> Generator:
-    """The source's first operation again and again, `count` times or for ever.
+    """Emit the source's first operation `count` times, or forever by default.
 
-    The source does not advance.
+    The source is called each time but never advances. A function may thus return a new operation each time.
     """
     return _Repeat(lift(source), count)
 
@@ -116,7 +116,7 @@ class _Cycle(Wrapper, frozen=True):
 
 
 def cycle(source: Source, count: int = -1) -> Generator:
-    """The whole source, from the start again whenever it is exhausted; `count` times or for ever."""
+    """Emit the whole source `count` times, or forever by default."""
     generator = lift(source)
     return _Cycle(generator, generator, count)
 
@@ -136,10 +136,10 @@ class _ProcessLimit(Wrapper, frozen=True):
 
 
 def process_limit(count: int, source: Source) -> Generator:
-    """The source until it would need more than `count` distinct processes.
+    """Emit the source until it would use more than `count` distinct processes.
 
-    Bounds how many operations of unknown outcome a checker may meet. (Counts the processes that did
-    something; Jepsen's counts those that could have.)
+    This bounds the number of indeterminate operations that a checker must handle. It counts the processes
+    that performed an operation, whereas Jepsen counts those that could have.
     """
     return _ProcessLimit(lift(source), count, frozenset())
 
@@ -165,7 +165,7 @@ class _ConcurrencyLimit(Wrapper, frozen=True):
 
 
 def concurrency_limit(count: int, source: Source) -> Generator:
-    """The source, with at most `count` of its operations under way at a time. For clients' operations."""
+    """Emit the source with at most `count` of its operations in flight. Use it for client operations only."""
     return _ConcurrencyLimit(lift(source), count, frozenset())
 
 
@@ -194,11 +194,11 @@ class _UntilOk(Wrapper, frozen=True):
 
 
 def until_ok(source: Source) -> Generator:
-    """The source until one of its operations is `ok`."""
+    """Emit the source until one of its operations completes as `ok`."""
     return _UntilOk(lift(source), frozenset(), False)
 
 
-# --- What --------------------------------------------------------------------------------------------
+# --- Transforming ------------------------------------------------------------------------------------
 
 
 class _Map(Wrapper, frozen=True):
@@ -210,12 +210,12 @@ class _Map(Wrapper, frozen=True):
 
 
 def map_operations(function: Callable[[Operation], Operation], source: Source) -> Generator:
-    """The source's operations, each changed by the function. (Jepsen's `map`.)"""
+    """Apply the function to each operation of the source, like Jepsen's `map`."""
     return _Map(lift(source), function)
 
 
 def f_map(names: dict[str, str], source: Source) -> Generator:
-    """The source with its functions renamed, so that two copies of something can live in one test."""
+    """Rename the `f` of each operation according to `names`, so that one test can use a generator twice."""
 
     def rename(operation: Operation) -> Operation:
         return msgspec.structs.replace(operation, f=names.get(operation.f, operation.f))
@@ -238,7 +238,7 @@ class _Filter(Wrapper, frozen=True):
 
 
 def filter_operations(predicate: Callable[[Operation], bool], source: Source) -> Generator:
-    """Those of the source's operations that the predicate takes. (Jepsen's `filter`.)"""
+    """Emit only the operations that satisfy the predicate, like Jepsen's `filter`."""
     return _Filter(lift(source), predicate)
 
 
@@ -255,7 +255,10 @@ class _OnUpdate(Wrapper, frozen=True):
 
 
 def on_update(function: Callable[[Generator, Context, Op], Source], source: Source) -> Generator:
-    """The source; at each event, the function gives what to go on with (it may call `source.update`)."""
+    """Emit the source, and on each event replace it with `function(source, context, event)`.
+
+    The source only receives the event if the function calls `source.update`.
+    """
     return _OnUpdate(lift(source), function)
 
 
@@ -269,14 +272,14 @@ class _Keyed(Wrapper, frozen=True):
 
 
 def keyed(name: str, source: Source) -> Generator:
-    """The source with a random stream of its own, at a new place for each operation.
+    """Give the source its own random stream, named `name`, with a new position for each operation.
 
-    What others draw, and how often this one was asked in vain, does not change what it does.
+    Its draws then depend neither on other generators' draws, nor on how many of its steps were discarded.
     """
     return _Keyed(lift(source), name, 0)
 
 
-# --- Looking inside ----------------------------------------------------------------------------------
+# --- Debugging ---------------------------------------------------------------------------------------
 
 
 class _Trace(Wrapper, frozen=True):
@@ -294,7 +297,7 @@ class _Trace(Wrapper, frozen=True):
 
 
 def trace(label: str, source: Source, write: Callable[[str], None] = _log.info) -> Generator:
-    """The source, with a line for all that it is asked and told."""
+    """Emit the source, and log each call of its `op` and `update` methods through `write`."""
     return _Trace(lift(source), label, write)
 
 
@@ -325,7 +328,7 @@ class _Validate(Wrapper, frozen=True):
 
 
 def _fault_of(step: Any, context: Context) -> str | None:
-    """What is wrong with a step."""
+    """Describe how a step breaks the generator contract, or return None if it is valid."""
     if not isinstance(step, tuple) or len(step) != 2 or not isinstance(step[0], Operation):
         return "op must return (Operation, Generator), PENDING or None"
     operation = step[0]
@@ -341,8 +344,8 @@ def _fault_of(step: Any, context: Context) -> str | None:
 
 
 def validate(source: Source) -> Generator:
-    """The source with its contract checked: a breach, or an exception, is a GeneratorError that says where.
+    """Emit the source, and raise GeneratorError if it breaks the contract or raises an exception.
 
-    The run loop always applies it.
+    The run loop validates every generator.
     """
     return _Validate(lift(source))

@@ -1,4 +1,7 @@
-"""The contract of generators, and what literals become. The rules are in the package's docstring."""
+"""The generator protocol, its context, and the generators that literals convert to.
+
+The package's docstring has the rules.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ SECOND = 1_000_000_000
 """Nanoseconds in a second."""
 
 Thread = int | str
-"""A client's thread, 0 .. concurrency-1, or "nemesis"."""
+"""The name of a thread: a client's number from 0 to concurrency - 1, or "nemesis"."""
 
 
 class Pending(enum.Enum):
@@ -26,36 +29,44 @@ class Pending(enum.Enum):
 
 
 PENDING = Pending.PENDING
-"""Nothing to do now, perhaps later."""
+"""The step of a generator that has no operation yet, but may have one after the next event."""
 
 
 class Operation(msgspec.Struct, frozen=True, gc=False):
-    """What to do: a template as people write it (`process` and `time` open), or a scheduled operation."""
+    """An action for a client or the nemesis to perform, such as a read or a write.
+
+        Operation("read", key="x")
+        Operation("write", 3, key="x")
+        Operation("cas", [3, 4], key="x")
+
+    A workload usually leaves `process` and `time` unset, and the generator fills them in. The history records
+    an operation as two `Op` events: its invocation and its completion.
+    """
 
     f: str
-    """The function: "read", "write", "cas", ..."""
+    """The name of the function, such as "read", "write" or "cas"."""
     value: Any = None
-    """Its argument, a JSON value."""
+    """The function's argument. It must be a JSON value."""
     key: int | str | None = None
-    """The independent object it is about."""
+    """The object to operate on, if the workload has several independent objects."""
     process: int | str | None = None
-    """Who does it; None: any free process."""
+    """The process that performs the operation. None means any free process."""
     time: int | None = None
-    """When, in nanoseconds; None: now."""
+    """The start time, in nanoseconds since the run began. None means as soon as possible."""
     kind: Literal["invoke", "sleep", "log"] = "invoke"
-    """`sleep` and `log` occupy a thread but are no part of the history."""
+    """The kind of action. `sleep` and `log` occupy a thread, but are not recorded in the history."""
 
 
 class _Draws(Random):
-    """A stream that costs nothing to begin, unlike the 2.5 KB of state that `Random` fills from a seed.
+    """A random number generator that is cheap to reseed. `Random` fills 2.5 KB of state for each seed.
 
-    (SplitMix64: Steele et al., Fast Splittable Pseudorandom Number Generators, OOPSLA 2014.)
+    The algorithm is SplitMix64 (Steele et al., Fast Splittable Pseudorandom Number Generators, OOPSLA 2014).
     """
 
     def begin(self, position: int) -> None:
-        """Go on from here: equal positions give equal draws."""
+        """Move to a position in the stream. Equal positions give equal draws."""
         self._x = position
-        self.gauss_next = None  # what `gauss` has left over
+        self.gauss_next = None  # discard the value that `gauss` has cached
 
     def random(self) -> float:
         return (self._bits() >> 11) * 2.0**-53
@@ -67,7 +78,7 @@ class _Draws(Random):
         return bits >> -k % 64
 
     def _bits(self) -> int:
-        """64 of them."""
+        """Return the next 64 random bits."""
         self._x = x = (self._x + 0x9E3779B97F4A7C15) & 0xFFFFFFFFFFFFFFFF
         x = ((x ^ (x >> 30)) * 0xBF58476D1CE4E5B9) & 0xFFFFFFFFFFFFFFFF
         x = ((x ^ (x >> 27)) * 0x94D049BB133111EB) & 0xFFFFFFFFFFFFFFFF
@@ -75,7 +86,7 @@ class _Draws(Random):
 
 
 class Streams:
-    """Random streams from one seed: what one draws does not depend on what is drawn from the others."""
+    """Named random streams derived from one seed. Draws from one stream do not affect the others."""
 
     def __init__(self, seed: int) -> None:
         self.seed = seed
@@ -83,9 +94,9 @@ class Streams:
         self._stream = _Draws(0)
 
     def at(self, name: str, position: int) -> Random:
-        """The stream `name` at a position: the same draws whenever, and however often, it is asked for.
+        """Return the stream `name`, set to `position`. The same arguments always give the same draws.
 
-        Valid until the next call.
+        The result is only valid until the next call.
         """
         base = self._bases.get(name)
         if base is None:
@@ -96,16 +107,16 @@ class Streams:
 
 
 class Context(msgspec.Struct, frozen=True, gc=False):
-    """What a generator may know: the time, and which threads are there and free."""
+    """The state of the run as a generator sees it: the time, the threads, and a source of randomness."""
 
     time: int
     """Nanoseconds since the run began."""
     concurrency: int
-    """How many client threads the whole run has."""
+    """The number of client threads in the whole run."""
     threads: int
     """Mask of the threads that this generator may use."""
     free: int
-    """Mask of those among them that are free."""
+    """Mask of those `threads` that have no operation in flight."""
     processes: tuple[int | str, ...]
     """Each thread's process: index i for thread i, the last for the nemesis."""
     random: Random
@@ -113,14 +124,14 @@ class Context(msgspec.Struct, frozen=True, gc=False):
 
     @staticmethod
     def initial(concurrency: int, seed: int = 0) -> Context:
-        """The context in which a run begins: time 0, all threads free."""
+        """Return the context at the start of a run: the time is 0, and all threads are free."""
         everyone = (1 << (concurrency + 1)) - 1
         return Context(
             0, concurrency, everyone, everyone, (*range(concurrency), NEMESIS), Random(seed), Streams(seed)
         )
 
     def narrow(self, mask: int) -> Context:
-        """This context with only the threads in the mask."""
+        """Return a copy that is restricted to the threads in `mask`."""
         return Context(
             self.time,
             self.concurrency,
@@ -132,27 +143,27 @@ class Context(msgspec.Struct, frozen=True, gc=False):
         )
 
     def using(self, stream: Random) -> Context:
-        """This context with another source of randomness."""
+        """Return a copy that draws its randomness from `stream`."""
         return Context(
             self.time, self.concurrency, self.threads, self.free, self.processes, stream, self.streams
         )
 
     def at(self, time: int) -> Context:
-        """This context at another time."""
+        """Return a copy with the given time."""
         return Context(
             time, self.concurrency, self.threads, self.free, self.processes, self.random, self.streams
         )
 
     def busy(self, thread: Thread) -> Context:
-        """This context with the thread at work."""
+        """Return a copy in which the thread is busy."""
         return msgspec.structs.replace(self, free=self.free & ~self.bit(thread))
 
     def freed(self, thread: Thread) -> Context:
-        """This context with the thread free again."""
+        """Return a copy in which the thread is free."""
         return msgspec.structs.replace(self, free=self.free | self.bit(thread))
 
     def crashed(self, thread: Thread) -> Context:
-        """This context with the thread under its next process (the nemesis keeps its own)."""
+        """Return a copy in which the thread has its next process. The nemesis keeps its process."""
         if isinstance(thread, str):
             return self
         processes = list(self.processes)
@@ -162,15 +173,15 @@ class Context(msgspec.Struct, frozen=True, gc=False):
         return msgspec.structs.replace(self, processes=tuple(processes))
 
     def bit(self, thread: Thread) -> int:
-        """The thread's bit in a mask."""
+        """Return the mask that contains only this thread."""
         return 1 << self.concurrency if isinstance(thread, str) else 1 << thread
 
     def thread(self, process: int | str) -> Thread:
-        """The thread on which a process runs or ran."""
+        """Return the thread on which a process runs or ran."""
         return process if isinstance(process, str) else process % self.concurrency
 
     def names(self, mask: int) -> Iterator[Thread]:
-        """The threads in a mask, in order."""
+        """Yield the threads in a mask, in ascending order, with the nemesis last."""
         while mask:
             lowest = mask & -mask
             index = lowest.bit_length() - 1
@@ -184,18 +195,18 @@ class Context(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def nemesis_mask(self) -> int:
-        """The mask of the nemesis alone."""
+        """The mask that contains only the nemesis thread."""
         return 1 << self.concurrency
 
     def is_free(self, process: int | str) -> bool:
-        """Whether the process is a current one, and its thread free."""
+        """Return whether the process is its thread's current process, and that thread is free."""
         if isinstance(process, str):
             return process == NEMESIS and bool(self.free & self.nemesis_mask)
         thread = process % self.concurrency
         return bool(self.free & (1 << thread)) and self.processes[thread] == process
 
     def some_free_process(self) -> int | str | None:
-        """A free process, each as likely as any other; None if there is none."""
+        """Return a free process chosen uniformly at random, or None if all are busy."""
         free = self.free
         if not free:
             return None
@@ -206,14 +217,15 @@ class Context(msgspec.Struct, frozen=True, gc=False):
 
 
 class Generator(Protocol):
-    """Operations over time. See the module's docstring for the contract."""
+    """An immutable schedule of operations. The docstring of `splitbrain.generator` has the contract."""
 
     def op(self, context: Context) -> Step:
-        """`(operation, next)`, `PENDING`, or `None` once exhausted. Changes nothing."""
+        """Return `(operation, next generator)`, `PENDING`, or None if exhausted. Must have no side
+        effects."""
         ...
 
     def update(self, context: Context, event: Op) -> Generator:
-        """The generator to go on with after the event. `context` is that after the event."""
+        """Return the generator to continue with after the event. `context` already reflects the event."""
         ...
 
 
@@ -221,16 +233,17 @@ Step: TypeAlias = tuple[Operation, Generator] | Pending | None
 Source: TypeAlias = (
     Generator | Operation | Iterable[Any] | Callable[[], Any] | Callable[[Context], Any] | None
 )
-"""Anything that `lift` makes a generator of. (Elements and results are sources too: mypy has no way to say
-it of iterables and functions at once.)"""
+"""A generator, or a literal that `lift` converts to one: None, an `Operation`, an iterable of sources, or a
+function that returns a source. The nested sources are typed `Any`, because mypy cannot express the
+recursion."""
 
 
 class GeneratorError(Exception):
-    """A generator broke its contract; the message says which one, how, and what it returned."""
+    """A violation of the generator contract. The message names the generator and what it returned."""
 
 
 def fill(operation: Operation, context: Context) -> Operation | Pending:
-    """The template with process and time; PENDING if the process (or every one) is busy."""
+    """Fill in the operation's process and time. Return PENDING if no suitable process is free."""
     process = operation.process
     if process is None:
         process = context.some_free_process()
@@ -245,12 +258,12 @@ def fill(operation: Operation, context: Context) -> Operation | Pending:
 
 
 def is_generator(source: object) -> TypeGuard[Generator]:
-    """Whether it looks like one. (isinstance of a Protocol takes as long as a whole operation.)"""
+    """Return whether the object has `op` and `update`. `isinstance` with a Protocol is too slow for this."""
     return hasattr(source, "op") and hasattr(source, "update")
 
 
 def lift(source: Source) -> Generator:
-    """A generator of a literal; a generator is itself."""
+    """Convert a source to a generator. Raises GeneratorError if it is not a valid source."""
     if source is None:
         return EXHAUSTED
     if isinstance(source, Operation):
@@ -267,7 +280,7 @@ def lift(source: Source) -> Generator:
 
 
 def _takes_context(function: Callable[..., Any]) -> bool:
-    """Whether a function wants the context. Defaults count as bound: `lambda k=k: ...` takes nothing."""
+    """Return whether the function takes the context. Parameters with defaults (`lambda k=k:`) are ignored."""
     required = [
         parameter
         for parameter in inspect.signature(function).parameters.values()
@@ -280,7 +293,7 @@ def _takes_context(function: Callable[..., Any]) -> bool:
 
 
 class Exhausted(msgspec.Struct, frozen=True):
-    """No operations."""
+    """A generator with no operations."""
 
     def op(self, context: Context) -> Step:
         return None
@@ -293,7 +306,7 @@ EXHAUSTED = Exhausted()
 
 
 class Once(msgspec.Struct, frozen=True):
-    """One operation."""
+    """A generator that emits one operation."""
 
     operation: Operation
 
@@ -306,9 +319,9 @@ class Once(msgspec.Struct, frozen=True):
 
 
 class Cell:
-    """One element of an iterator and, read when first asked for, the cell after it.
+    """A node of a lazy linked list over an iterator.
 
-    This makes a value of an iterator, and what nobody can ask for any more is garbage.
+    The list can be read repeatedly, unlike the iterator. Cells that no generator refers to are freed.
     """
 
     __slots__ = ("_rest", "_source", "element")
@@ -328,7 +341,7 @@ class Cell:
 
     @staticmethod
     def first(source: Iterator[Any]) -> Cell | None:
-        """A cell of the iterator's next element; None if there is none."""
+        """Return a cell with the iterator's next element, or None if the iterator is exhausted."""
         try:
             return Cell(next(source), source)
         except StopIteration:
@@ -336,11 +349,11 @@ class Cell:
 
 
 class Elements(msgspec.Struct, frozen=True):
-    """The elements of an iterable, one after another; only the one under way hears of events."""
+    """A generator that emits each source of an iterable in turn. Only the current source receives events."""
 
     cell: Cell | None
     current: Generator | None
-    """The cell's element, where it is under way."""
+    """The generator of the cell's element, once it has started."""
 
     def op(self, context: Context) -> Step:
         cell, current = self.cell, self.current
@@ -368,16 +381,16 @@ class Elements(msgspec.Struct, frozen=True):
 
 
 class Function(msgspec.Struct, frozen=True):
-    """Calls a function for something to generate, again and again, until it returns None."""
+    """A generator that calls a function for each next source, until the function returns None."""
 
     function: Callable[..., Any]
     takes_context: bool
     current: Generator | None
-    """What the last call gave, where it is under way."""
+    """The rest of the source that the last call returned, if any."""
 
     def op(self, context: Context) -> Step:
         if not context.free:
-            return PENDING  # without a call that could do nothing, and whose result would be lost
+            return PENDING  # skip the call: its result would be discarded
         current: Generator | None = self.current
         for _ in range(1000):
             if current is None:
@@ -406,7 +419,7 @@ class Function(msgspec.Struct, frozen=True):
 
 
 class Wrapper(msgspec.Struct, frozen=True):
-    """A generator around one other, which hears of everything."""
+    """Base class of generators that wrap one source and pass every event on to it."""
 
     source: Generator
 
@@ -419,14 +432,14 @@ class Wrapper(msgspec.Struct, frozen=True):
 
 
 def put(sources: tuple[Generator, ...], index: int, source: Generator) -> tuple[Generator, ...]:
-    """The tuple with one element replaced."""
+    """Return the tuple with the element at `index` replaced; the same tuple if nothing changes."""
     if sources[index] is source:
         return sources
     return (*sources[:index], source, *sources[index + 1 :])
 
 
 def update_all(sources: tuple[Generator, ...], context: Context, event: Op) -> tuple[Generator, ...]:
-    """Each source after the event; the same tuple if none has changed."""
+    """Pass the event to each source, and return the results; the same tuple if none has changed."""
     for index, source in enumerate(sources):
         updated = source.update(context, event)
         if updated is not source:

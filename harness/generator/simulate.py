@@ -1,7 +1,7 @@
 """Run a generator in virtual time, without a cluster.
 
-`quick`, `perfect` and `imperfect` are the usual simulated systems (after `jepsen.generator.test`); `simulate`
-takes any other. All return the events as a run would have recorded them, and no time passes.
+`quick`, `perfect` and `imperfect` simulate common systems, as in `jepsen.generator.test`. `simulate` accepts
+a custom one. Each returns the events that a run would record, without waiting in real time.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ from splitbrain.harness.generator.core import (
 from splitbrain.harness.history import NEMESIS, Op, OpType
 
 Complete = Callable[[Op], Op]
-"""A simulated system: the completion of an invocation (its `time` is when; its index does not matter)."""
+"""A simulated system: a function from an invocation to its completion. The completion's `index` is
+ignored."""
 
 
 def simulate(
@@ -34,15 +35,15 @@ def simulate(
     seed: int = 45100,
     limit: int = 1_000_000,
 ) -> list[Op]:
-    """The events of the source against a simulated system, at most `limit` of them.
+    """Run the source against a simulated system, and return at most `limit` events.
 
-    Raises GeneratorError if the source breaks its contract, or is pending with nothing under way.
+    Raises GeneratorError if the source breaks its contract, or is pending with no operation in flight.
     """
     return Simulation(source, complete, Context.initial(concurrency, seed)).run(limit)
 
 
 class Simulation:
-    """A generator, a simulated system, and what is under way between them."""
+    """An event loop in virtual time that runs a generator against a simulated system."""
 
     def __init__(self, source: Source, complete: Complete, context: Context) -> None:
         self.generator: Generator = validate(lift(source))
@@ -106,7 +107,7 @@ def _completion(invocation: Op, latency: int, outcome: OpType) -> Op:
 
 
 def quick(source: Source, *, concurrency: int = 3, seed: int = 45100, limit: int = 1_000_000) -> list[Op]:
-    """Every operation succeeds in no time."""
+    """Simulate the source against a system in which every operation succeeds instantly."""
     return perfect(source, latency=0, concurrency=concurrency, seed=seed, limit=limit)
 
 
@@ -118,7 +119,7 @@ def perfect(
     seed: int = 45100,
     limit: int = 1_000_000,
 ) -> list[Op]:
-    """Every operation succeeds, in `latency` nanoseconds."""
+    """Simulate the source against a system in which every operation succeeds after `latency` nanoseconds."""
     return simulate(
         source,
         lambda invocation: _completion(invocation, latency, "ok"),
@@ -136,7 +137,10 @@ def imperfect(
     seed: int = 45100,
     limit: int = 1_000_000,
 ) -> list[Op]:
-    """Operations take `latency` nanoseconds; each thread's end fail, info, ok, fail, info, ok, ..."""
+    """Simulate the source with each thread's outcomes cycling through `fail`, `info` and `ok`.
+
+    Every operation takes `latency` nanoseconds.
+    """
     outcomes: dict[int | str, itertools.cycle[OpType]] = {}
 
     def complete(invocation: Op) -> Op:
@@ -149,7 +153,7 @@ def imperfect(
 
 
 def invocations(events: Iterable[Op]) -> list[Op]:
-    """Only the events that begin an operation: what the generator decided."""
+    """Return the events that begin an operation, including the nemesis's."""
     begun: list[Op] = []
     nemesis_busy = False
     for event in events:

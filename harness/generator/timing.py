@@ -1,4 +1,4 @@
-"""Combinators for time: when operations happen. Durations are in seconds.
+"""Combinators that control when operations happen. Durations are in seconds.
 
 Each takes sources (`harness.generator.lift`) and returns a generator.
 """
@@ -25,7 +25,7 @@ from splitbrain.harness.history import Op
 
 
 def nanoseconds(seconds: float) -> int:
-    """Seconds as integer nanoseconds."""
+    """Convert seconds to integer nanoseconds."""
     return round(seconds * SECOND)
 
 
@@ -46,7 +46,7 @@ class _TimeLimit(Wrapper, frozen=True):
 
 
 def time_limit(seconds: float, source: Source) -> Generator:
-    """The source for so long, counted from its first operation."""
+    """Emit the source for `seconds`, counted from its first operation."""
     return _TimeLimit(lift(source), nanoseconds(seconds), None)
 
 
@@ -69,10 +69,10 @@ class _Stagger(Wrapper, frozen=True):
 
 
 def stagger(seconds: float, source: Source) -> Generator:
-    """The source at random intervals of `seconds` on average (uniform from 0 to twice that).
+    """Space operations by random intervals, uniform between 0 and twice `seconds`.
 
-    The interval is between any two operations: a total rate, whatever the number of threads. Time that was
-    lost is not made up for: a cluster that comes back does not meet a burst.
+    This sets the total rate, whatever the number of threads. Lost time is not made up, so a cluster that
+    recovers is not hit by a burst.
     """
     return _Stagger(lift(source), nanoseconds(seconds), 0)
 
@@ -94,7 +94,7 @@ class _Delay(Wrapper, frozen=True):
 
 
 def delay(seconds: float, source: Source) -> Generator:
-    """The source at even intervals; having fallen behind, faster until it has caught up."""
+    """Space operations exactly `seconds` apart. After falling behind, emit faster to catch up."""
     return _Delay(lift(source), nanoseconds(seconds), None)
 
 
@@ -103,12 +103,12 @@ def _at(operation: Operation, time: int) -> Operation:
 
 
 def sleep(seconds: float) -> Operation:
-    """A thread does nothing for so long. Not part of the history."""
+    """Return an operation that keeps a thread idle for `seconds`. It is not recorded in the history."""
     return Operation("sleep", value=nanoseconds(seconds), kind="sleep")
 
 
 def log(message: str) -> Operation:
-    """A line in the harness's log. Not part of the history."""
+    """Return an operation that writes a message to the harness's log. It is not recorded in the history."""
     return Operation("log", value=message, kind="log")
 
 
@@ -121,7 +121,7 @@ class _CycleTimes(msgspec.Struct, frozen=True):
         start = context.time if self.start is None else self.start
         period = sum(self.durations)
         time = context.time
-        # One more than there are windows: the window under way, each other one, and the first one's next.
+        # Try the current window, each other window, and then the current one in the next period.
         for _ in range(len(self.sources) + 1):
             window_end = start + (time - start) // period * period
             for current, duration in enumerate(self.durations):  # noqa: B007 - `current` is used below
@@ -130,7 +130,7 @@ class _CycleTimes(msgspec.Struct, frozen=True):
                     break
             step = self.sources[current].op(context.at(time))
             if not isinstance(step, tuple):
-                # Nothing in this window: whether it is exhausted or waits for an event, it is its turn.
+                # The source keeps its turn, whether it is exhausted or waits for an event.
                 if step is PENDING:
                     return PENDING
                 return None
@@ -146,9 +146,10 @@ class _CycleTimes(msgspec.Struct, frozen=True):
 
 
 def cycle_times(*schedule: float | Source) -> Generator:
-    """`cycle_times(5, a, 10, b)`: `a` for five seconds, `b` for ten, `a` again, each going on where it was.
+    """Rotate between sources on a schedule of alternating seconds and sources.
 
-    Ends when the one whose turn it is does.
+    `cycle_times(5, a, 10, b)` emits `a` for five seconds, `b` for ten, and then resumes `a` where it paused.
+    It ends when the current source is exhausted.
     """
     if not schedule or len(schedule) % 2:
         raise GeneratorError("cycle_times takes seconds and generators in turn")

@@ -1,11 +1,11 @@
-"""Sweeps on more machines than this one: seeds are run by the workers of a Dask cluster.
+"""Distributes the seeds of a sweep over the workers of a Dask cluster.
 
 Rules
 -----
-1. A worker gets some seeds at a time, and runs them in a process of its own: a simulated world takes the
-   whole process.
-2. What a worker that dies was at is given to another one by the scheduler. A result comes but once.
-3. A seed that its process dies of is a failure, and the others go on.
+1. A worker gets a batch of seeds, and runs it in a subprocess, because a simulated world needs a whole
+   process.
+2. If a worker dies, the scheduler gives its batch to another worker. Each result is returned only once.
+3. A seed that kills its process counts as a failure, and the remaining seeds still run.
 """
 
 from __future__ import annotations
@@ -24,19 +24,20 @@ from splitbrain.harness.simulation.seeds import Plan, Seed, died, run_seed
 from splitbrain.harness.workers import dask
 
 _SEEDS_AT_ONCE = 16
-"""So many that the start of a process does not matter, and so few that not much is done twice."""
+"""The batch size: large enough to amortize a process start, and small enough that a lost batch costs
+little."""
 
 
 class Share(msgspec.Struct):
-    """What a worker gets."""
+    """A batch of seeds for one worker."""
 
     plan: Plan
     work: list[tuple[str, int]]
-    """Workloads and seeds."""
+    """The (workload, seed) pairs to run."""
 
 
 def run_all(address: str, plan: Plan, work: Iterator[tuple[str, int]]) -> Iterator[Seed]:
-    """Run all seeds, and return each result as it comes. Raises `cluster.NoCluster`."""
+    """Run all seeds on the cluster, and yield each result as it arrives. Raises `dask.NoCluster`."""
     client = dask.connect(address)
     try:
         from distributed import as_completed
@@ -59,7 +60,7 @@ def run_all(address: str, plan: Plan, work: Iterator[tuple[str, int]]) -> Iterat
 
 
 def _do(asked: bytes) -> bytes:
-    """Run a `Share`; its seeds' results."""
+    """Run an encoded batch in subprocesses, and return the encoded results."""
     share = msgspec.json.decode(asked, type=Share)
     done: list[Seed] = []
     while left := share.work[len(done) :]:

@@ -13,7 +13,7 @@ from splitbrain.harness.run.progress import Phases
 from splitbrain.harness.systems.lookups import Lookup
 
 RecordedFault = tuple[int, str, Any]
-"""The time in nanoseconds, the function, and the value in full."""
+"""A nemesis operation as (time in nanoseconds, function, resolved value)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,10 +24,10 @@ class Course:
     """
 
     heal_event: int
-    """The first event of the heal that ended the faults; the number of events if the run ended before."""
+    """The index of the heal's first event, or the number of events if the run ended before the heal."""
     healed: float
     rejoined: float
-    """When the nodes that the core had to do without were started; 0 if there were none."""
+    """When the nodes that were kept down after the heal were restarted; 0 if there were none."""
     recovered: float
     """When the final phase began, or the run ended without one."""
 
@@ -52,7 +52,7 @@ class Course:
 
 
 def recorded_faults(history: History, heal_event: int) -> tuple[list[RecordedFault], list[str]]:
-    """Return the faults before the heal, and the nodes that the core had to do without after it."""
+    """Return the faults before the heal, and the nodes that were kept down after it."""
     faults: list[RecordedFault] = []
     left_out: list[str] = []
     for begun, completed in history.nemesis:
@@ -66,7 +66,7 @@ def recorded_faults(history: History, heal_event: int) -> tuple[list[RecordedFau
 
 
 def _orders(begun: Op, completed: Op | None) -> Iterator[RecordedFault]:
-    """Yield the orders that repeat one operation of the nemesis."""
+    """Yield the scenario faults that reproduce one recorded nemesis operation."""
     if not is_start(begun.f):
         yield begun.time, begun.f, None
     elif completed is not None and completed.error is None:
@@ -74,7 +74,7 @@ def _orders(begun: Op, completed: Op | None) -> Iterator[RecordedFault]:
         if not isinstance(value, dict):
             yield completed.time, begun.f, value
             return
-        # The election that a fault waited for is caused again, from the time of the order on.
+        # A fault that forced an election must force it again, so it starts at its invocation.
         at_ns = begun.time if "deposed" in value else began_ns(begun, completed)
         yield at_ns, begun.f, {name: item for name, item in value.items() if name not in OBSERVED}
     elif completed is not None and isinstance(completed.value, dict):
@@ -83,6 +83,6 @@ def _orders(begun: Op, completed: Op | None) -> Iterator[RecordedFault]:
 
 
 def recorded_lookups(history: History) -> list[Lookup]:
-    """Return the requests for the leader that the nemesis made."""
+    """Return the leader lookups that the nemesis made."""
     values = [end.value for _, end in history.nemesis if end is not None and isinstance(end.value, dict)]
     return [Lookup(*lookup) for value in values for lookup in value.get("lookups", ())]

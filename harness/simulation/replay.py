@@ -1,4 +1,4 @@
-"""Runs a scenario in any world, with everything that a run of pytest leaves: store, verdicts, report."""
+"""Runs a scenario in any world, and stores its history, verdicts and report like those of any other run."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def compare(scenario: Scenario, results: Results) -> str:
 def _replay(
     scenario: Scenario, world_name: str, test: Test, world: World, directory: Path, trusted: bool
 ) -> Results:
-    """Into this folder."""
+    """Run the scenario's test in `directory`, check the history, and return the results."""
     file = directory / "scenario.json"
     file.write_bytes(encode(scenario))
     flags = [f"--world={world_name}", *(["--trust"] if trusted else [])]

@@ -1,10 +1,11 @@
-"""Scenarios: everything that determines a simulated run, as data that a person can read and change.
+"""Scenarios: readable, editable descriptions that determine a simulated run.
 
-A run under a seed draws operations, faults and departures, and is written down as a scenario; a scenario
-draws none of them, and makes the same happen again. What is left to its `entropy` is what nobody wants to
-spell out: the agents' own randomness, the links' latencies, what a power cut leaves of unsynced bytes.
+A seeded run draws its operations, faults and departures at random, and is recorded as a scenario. A
+*departure* is an injected deviation, such as a dropped packet or a slow fsync. Running the scenario repeats
+all three without drawing them. The remaining randomness comes from the scenario's `entropy`: the agents' own
+random choices, link latencies, and which unsynced bytes survive a power cut.
 
-The file is JSON. Times are seconds since the first operation, with nanoseconds behind the point.
+The file is JSON. Times are seconds since the first operation, with nanosecond precision.
 """
 
 from __future__ import annotations
@@ -56,11 +57,15 @@ MILLISECOND_NS = 1_000_000
 
 
 class BrokenScenario(Exception):
-    """The file is no scenario: the message names it, and what is wrong in it."""
+    """An invalid scenario file. The message names the file and the error."""
 
 
 class Fault(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """The nemesis's, written [at, f, value]; the value in full, as the package `nemesis` says."""
+    """A nemesis operation in a scenario, stored as `[at, f, value]`.
+
+    `at` is in seconds. `value` is resolved: it names the exact nodes or links, as `splitbrain.nemesis`
+    describes.
+    """
 
     at: Annotated[float, msgspec.Meta(ge=0)]
     f: str
@@ -68,12 +73,15 @@ class Fault(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
 
     @property
     def kind(self) -> str:
-        """The package that understands it."""
+        """The name of the nemesis package that handles this fault."""
         return kind_name(self.f)
 
 
 class Departed(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """What did not go its ordinary way, written [place, number, kind, delay in ms]."""
+    """An injected deviation, such as a dropped packet, stored as `[place, number, kind, delay_ms]`.
+
+    It applies to event `number`, counted from 1, at a `place` such as "n1>n2 datagram" or "n1 sync".
+    """
 
     place: str
     number: Annotated[int, msgspec.Meta(ge=1)]
@@ -82,31 +90,40 @@ class Departed(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fiel
 
 
 class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """One run. Only the simulator repeats it exactly."""
+    """The operations, faults and parameters of one run. Only the simulator repeats it exactly.
+
+    scenario = Scenario(
+        workload="register",
+        time_limit=2.0,
+        operations=[Invocation(0.1, 0, "write", "x", 1), Invocation(1.0, 1, "read", "x")],
+        faults=[Fault(0.5, "start-kill", {"nodes": ["n1"]})],
+    )
+    assert simulate(scenario).failure is None
+    """
 
     version: int = VERSION
     failure: str | None = None
-    """What it showed when it was written down (`Simulated.shown`)."""
+    """The failure signature of the recorded run (`Played.shown`)."""
     world: str = "sim"
-    """Where it was recorded, and where it is replayed and shrunk."""
+    """The world in which the scenario was recorded. Replay and shrinking use it by default."""
     workload: str
     nodes: int = 5
-    """In all datacenters together."""
+    """The total number of nodes in all datacenters."""
     rate: float = 20.0
-    """Operations per second of what is not spelt out: the final ones."""
+    """Operations per second in the final phase, whose operations the scenario does not list."""
     time_limit: float
     entropy: int = 0
     safety_only: bool = False
     final: bool = True
     """Whether the workload's final operations follow."""
     left_out: list[str] = msgspec.field(default_factory=list)
-    """Nodes that are killed after the heal, for the others to recover without them; then they come back."""
+    """The nodes that are killed after the heal, and restarted once the others have recovered without them."""
     recovered: float = 0.0
-    """Seconds before which the recovery is not over: some systems have to read for a while, and no more."""
+    """The earliest time at which the recovery may end. Some systems need a period of reads to recover."""
     healed: float = 0.0
-    """Seconds before which the faults are not healed, if that is within `time_limit`."""
+    """The earliest time at which the faults are healed. It is capped at `time_limit`."""
     rejoined: float = 0.0
-    """Seconds before which the nodes that are `left_out` do not come back."""
+    """The earliest time at which the nodes in `left_out` are restarted."""
     operations: list[Invocation] = msgspec.field(default_factory=list)
     faults: list[Fault] = msgspec.field(default_factory=list)
     departures: list[Departed] = msgspec.field(default_factory=list)
@@ -114,18 +131,18 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     @property
     def nemesis(self) -> str:
-        """The packages whose faults occur, as on the command line."""
+        """The kinds of fault in the scenario, as a value for `--nemesis`."""
         kinds = {fault.kind for fault in self.faults} | ({KILL.name} if self.left_out else set())
         return ",".join(sorted(kinds)) or "none"
 
     def size(self) -> str:
-        """In words."""
+        """Return the numbers of nodes, operations, faults and departures as text."""
         parts = [(self.nodes, "node"), (len(self.operations), "operation"), (len(self.faults), "fault")]
         parts.append((len(self.departures), "departure"))
         return ", ".join(f"{count} {what}{'s' * (count != 1)}" for count, what in parts)
 
     def record(self, world: str) -> TestRecord:
-        """The record of a run of it. Raises `registry.UnknownName`."""
+        """Return the record for a run of this scenario in `world`. Raises `registry.UnknownName`."""
         spec = Spec(
             **self.shared(),
             seed=self.entropy,
@@ -143,9 +160,10 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         )
 
     def test(self, world: str = "sim") -> Test:
-        """The test that repeats it. Raises `registry.UnknownName` or `nemesis.NemesisError`."""
+        """Build the test that replays this scenario. Raises `registry.UnknownName` or
+        `nemesis.NemesisError`."""
         test = test_of(self.record(world))
-        # A hand may have added to them at the end, and whatever comes first is waited for.
+        # An edited file may be out of order, and a generator waits for its first entry.
         operations = tuple(sorted(self.operations, key=attrgetter("at")))
         faults = [
             Operation(fault.f, fault.value, time=nanoseconds(fault.at))
@@ -167,7 +185,7 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
         )
 
     def departed(self) -> dict[tuple[str, int], Departure]:
-        """The departures, as the sim world takes them."""
+        """Return the departures by (place, number), as the simulated world expects them."""
         return {
             (one.place, one.number): Departure(one.kind, round(one.delay_ms * MILLISECOND_NS))
             for one in self.departures
@@ -175,11 +193,11 @@ class Scenario(BaseSpec, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 _PLACE = re.compile(r"(\S+)>(\S+) (?:datagram|stream)|(\S+) sync")
-"""Of a departure: `harness.worlds.sim.departures`."""
+"""The syntax of a departure's place. See `harness.worlds.sim.departures`."""
 
 
 def read(path: Path) -> Scenario:
-    """The scenario in a file. Raises BrokenScenario; OSError if there is no such file."""
+    """Read and validate a scenario file. Raises BrokenScenario, or OSError if the file cannot be read."""
     try:
         data = read_text(path, limits.SCENARIO_SIZE).encode()
         json_text.check_limits(path, data)
@@ -232,7 +250,7 @@ def _check_limits(path: Path, scenario: Scenario) -> None:
 
 
 def _wrong(scenario: Scenario) -> Iterator[str]:
-    """What cannot be, though it has the right types."""
+    """Yield a message for each value that has the right type but is invalid."""
     for name, least in (("nodes", 1), ("servers", 1), ("concurrency", 1)):
         if getattr(scenario, name) < least:
             yield f"{name} is {getattr(scenario, name)}; at least {least} is needed"
@@ -272,7 +290,8 @@ def _wrong(scenario: Scenario) -> Iterator[str]:
 
 
 def encode(scenario: Scenario) -> bytes:
-    """As JSON, one operation, fault or departure a line, so that a difference is one line, too."""
+    """Encode the scenario as JSON with one operation, fault or departure per line, so that diffs are
+    small."""
     fields = msgspec.to_builtins(scenario)
     lines = []
     for name, value in fields.items():
@@ -285,7 +304,7 @@ def encode(scenario: Scenario) -> bytes:
 
 
 def write(scenario: Scenario, path: Path) -> None:
-    """Replace the file as a whole, or not at all. Raises OSError."""
+    """Write the scenario to a file atomically. Raises OSError."""
     paths.replace(path, encode(scenario))
 
 
@@ -321,19 +340,19 @@ def trust_flag(path: Path, scenario: Scenario | None = None) -> list[str]:
 
 @dataclass(frozen=True)
 class Played:
-    """What came of a run."""
+    """The result of running a scenario or a seed."""
 
     results: Results
     shown: str | None
-    """What kind of failure it is, or of what is allowed, such that the same bug gives the same words; None of
-    a valid run."""
+    """The signature of the failure or allowed anomaly, such as "invalid: linearizable"; None for a valid run.
+    The same bug always gives the same signature."""
     scenario: Scenario
-    """What happened, spelt out."""
+    """The scenario recorded from this run."""
     history: History
 
     @property
     def failure(self) -> str | None:
-        """What it shows, unless that is allowed."""
+        """The failure signature, or None if the run was valid or showed only an allowed anomaly."""
         return None if self.results.outcome in KEPT else self.shown
 
     @property
@@ -344,7 +363,8 @@ class Played:
 
     @property
     def reason(self) -> tuple[str | None, object]:
-        """Finer than `shown`: a stale read and a lost write are two reasons, and so are two crashes."""
+        """A finer signature than `shown`. It tells a stale read from a lost write, and one crash from
+        another."""
         if self.evidence is not None:
             return self.shown, self.evidence.details.get("kind")
         return self.shown, symptoms(self.results)[0] if self.shown in ("crashed", "unknown") else None
@@ -352,18 +372,18 @@ class Played:
 
 @dataclass(frozen=True)
 class Simulated(Played):
-    """What came of a simulated run."""
+    """The result of a run in the simulator."""
 
     trace: int
-    """Equal for equal runs."""
+    """A hash of the event loop's execution. Identical runs have the same hash."""
     seconds: float
-    """Of virtual time."""
+    """The length of the run in virtual time."""
     traps_sprung: int
-    """Power cuts at crash points."""
+    """The number of power cuts that crash points triggered."""
 
 
 def play(scenario: Scenario) -> Played:
-    """Run it in its own world, and keep no files. Raises as `simulate` does."""
+    """Run the scenario in its own world, without keeping files. Raises the same exceptions as `simulate`."""
     if scenario.world == Sim.name:
         return simulate(scenario)
     return _play(
@@ -372,13 +392,16 @@ def play(scenario: Scenario) -> Played:
 
 
 def simulate(scenario: Scenario) -> Simulated:
-    """Run it. Raises KeyboardInterrupt if Ctrl-C cut it short: what a part of a run shows is chance."""
+    """Run the scenario in the simulator, and check its history.
+
+    Raises KeyboardInterrupt after Ctrl-C, because the verdict of a partial run is not reproducible.
+    """
     with collector_off():
         return _simulate(scenario.test(), scenario.record("sim"), scenario.departed())
 
 
 def simulate_seed(record: TestRecord) -> Simulated:
-    """Run what the record's seed draws. Raises as `simulate` does."""
+    """Simulate the run that the record's seed draws. Raises the same exceptions as `simulate`."""
     with collector_off():
         return _simulate(test_of(record), record, None)
 
@@ -403,11 +426,11 @@ def _play(test: Test, record: TestRecord, world: World) -> Played:
         directory = Path(folder)
         try:
             problems = run_in(test, world, directory, phases)
-        except asyncio.CancelledError:  # in the set-up, or by a second Ctrl-C
+        except asyncio.CancelledError:  # Ctrl-C during setup, or a second Ctrl-C
             raise KeyboardInterrupt from None
         if any(problem.kind == "interrupted" for problem in problems):
             raise KeyboardInterrupt
-        # `History.read` would come back to the file, which is gone by then.
+        # `History.read` is lazy, and the file is about to be deleted.
         history = History(decode_lines((directory / "history.jsonl").read_bytes()))
     results = judge(history, checkers_here(test), problems, test.nemesis.safety_only)
     shown = shown_by(results, test.nemesis.safety_only)
@@ -415,9 +438,9 @@ def _play(test: Test, record: TestRecord, world: World) -> Played:
 
 
 def shown_by(results: Results, safety_only: bool = False) -> str | None:
-    """What the results show: the outcome, and which promise or checker it is about.
+    """Return the failure signature: the outcome, with the checker that caused it. None means no failure.
 
-    That nobody is left after faults which no system survives (`safety_only`) shows nothing.
+    With `safety_only`, the faults are not survivable, so unanswered final reads are not a failure.
     """
     if results.outcome == "valid" or (safety_only and unanswered(results)):
         return None
@@ -437,7 +460,7 @@ def shown_by(results: Results, safety_only: bool = False) -> str | None:
 def spell_out(
     record: TestRecord, test: Test, history: History, phases: Phases, world: World, shown: str | None
 ) -> Scenario:
-    """The scenario of a run that has been."""
+    """Build the scenario that repeats a finished run."""
     departures = world.cluster.departures.happened if isinstance(world, Sim) and world.cluster else {}
     course = Course.of(phases, history)
     faults, left_out = recorded_faults(history, course.heal_event)

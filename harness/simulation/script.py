@@ -1,4 +1,4 @@
-"""A scenario's operations as a generator: each at its time, on its thread."""
+"""A generator that emits a scenario's operations at their recorded times, on their recorded threads."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from splitbrain.harness.history import Op
 
 
 class Invocation(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """A client's operation, written [at, thread, f, key, value]; `at` in seconds."""
+    """A client operation in a scenario, stored as `[at, thread, f, key, value]`. `at` is in seconds."""
 
     at: Annotated[float, msgspec.Meta(ge=0)]
     thread: int
@@ -21,9 +21,9 @@ class Invocation(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fi
 
 
 class Scripted(msgspec.Struct, frozen=True):
-    """The invocations that are left, in the order of their times.
+    """A generator of the remaining invocations, sorted by time.
 
-    One whose thread is still busy waits for it, and those of other threads need not wait with it.
+    An invocation waits while its thread is busy, without blocking those of other threads.
     """
 
     left: tuple[Invocation, ...]

@@ -21,20 +21,21 @@ from splitbrain.harness.store import KEPT, Outcome, TestRecord
 from splitbrain.harness.store.spec import BaseSpec, Spec, node_names
 
 RATES = (10.0, 20.0, 20.0, 60.0, 200.0)
-"""Operations per second: where much is to happen in a run, and where operations are to meet each other."""
+"""The rates that a seed chooses from, in operations per second. Low rates are cheap to simulate, and high
+rates make operations overlap."""
 
 
 class Plan(BaseSpec, frozen=True, kw_only=True):
-    """What all seeds of a sweep have in common."""
+    """The options that all seeds of a sweep share."""
 
     workloads: tuple[str, ...]
     nemesis: str = "swarm"
     nodes: int = 5
-    """In all datacenters together."""
+    """The total number of nodes in all datacenters."""
     rate: float | None = None
-    """None: another for each seed, of `RATES`."""
+    """Operations per second. With None, each seed draws one of `RATES`."""
     time_limit: float | None = None
-    """None: the workload's."""
+    """The length of the main phase in seconds. With None, the workload's default applies."""
     interval: float | None = None
     fault_duration: float | None = None
 
@@ -65,25 +66,25 @@ class Plan(BaseSpec, frozen=True, kw_only=True):
 
 
 class Seed(msgspec.Struct, frozen=True):
-    """What came of one seed and workload."""
+    """The result of simulating one seed with one workload."""
 
     workload: str
     seed: int
     outcome: Outcome
     shown: str | None
-    """`Simulated.shown`, or what became of the simulator."""
+    """The failure signature (`Played.shown`), or a description of the simulator's own crash."""
     summary: str
     scenario: Scenario | None
-    """If it shows anything."""
+    """The run's scenario, if it showed a failure or an allowed anomaly."""
     operations: int
     reached: dict[str, int]
-    """Faults that hit anything and departures that happened, by kind."""
+    """The number of effective faults and departures of each kind."""
     virtual_seconds: float
     seconds: float
 
     @property
     def failure(self) -> str | None:
-        """What it shows, unless that is allowed."""
+        """The failure signature, or None if the run was valid or showed only an allowed anomaly."""
         return None if self.outcome in KEPT else self.shown
 
 
@@ -93,7 +94,7 @@ def run_seed(plan: Plan, workload: str, seed: int) -> Seed:
 
 
 class Swept(NamedTuple):
-    """A seed's result, with the whole run behind it."""
+    """A seed's result, together with the run's history and verdicts."""
 
     result: Seed
     played: Simulated | None
@@ -101,7 +102,7 @@ class Swept(NamedTuple):
 
 
 def play_seed(plan: Plan, workload: str, seed: int) -> Swept:
-    """Like `run_seed`, but keep the history and the verdicts."""
+    """Simulate one seed like `run_seed`, but also return the history and the verdicts."""
     began = time.monotonic()
     try:
         played = simulate_seed(plan.record(workload, seed))
@@ -125,7 +126,7 @@ def play_seed(plan: Plan, workload: str, seed: int) -> Swept:
 
 
 def died(workload: str, seed: int, summary: str, seconds: float) -> Seed:
-    """What is known of a seed whose process died of it."""
+    """Return the result for a seed that killed its process."""
     return _without_result(workload, seed, "simulator: its process died", summary, seconds)
 
 
@@ -134,7 +135,7 @@ def _without_result(workload: str, seed: int, failure: str, summary: str, second
 
 
 def reached(played: Simulated) -> dict[str, int]:
-    """Faults that hit anything and departures that happened, by kind."""
+    """Count the run's effective faults and departures by kind."""
     faults = [fault for fault in played.scenario.faults if is_start(fault.f)]
     counts = Counter(fault.kind for fault in faults if hits(fault.value))
     counts.update(departed.kind for departed in played.scenario.departures)

@@ -1,24 +1,23 @@
-"""Makes a failing scenario small: fewer departures, faults, operations, nodes and clients, and rounder times.
+"""Shrinks a failing scenario to fewer departures, faults, operations, nodes and clients, and rounder times.
 
 Rules
 -----
-1. A smaller scenario counts if it fails for the same reason (`Played.reason`): a bug found on the way is
-   another bug. An allowed anomaly can be shrunk, too: the shortest way to a stale read explains it best.
-2. Every pass is deterministic and so is their order: the same scenario shrinks to the same, every time. The
-   budget is a number of runs, not of seconds.
-3. What is listed and did not happen, because the run had ended before or took another way, is no part of the
-   scenario: departures that were not met in a successful run are left out at once.
-4. Passes are repeated until none of them makes anything smaller: first those that leave something out, then
-   also those that make it easier to read.
-5. Everything that an agent hears may make it draw, as a write puts off an election to another random time. So
-   without an operation or a fault all that follows may be different, and the failure be missed by chance.
-   Once nothing can be left out otherwise, what fails without it under some other `entropy` can be, too.
-6. Real processes have their own timing, so rule 2 does not hold for them. A smaller scenario has to fail
-   twice. Each run takes real time, so the first passes aim at the evidence and at idle time.
+1. A candidate is accepted only if it fails for the same reason (`Played.reason`). Any other failure is a
+   different bug. An allowed anomaly can be shrunk too: the shortest path to a stale read explains it best.
+2. The passes and their order are deterministic, so a scenario always shrinks to the same result. The budget
+   is a number of runs, not of seconds.
+3. When a candidate is accepted, departures that its run never reached are removed at once.
+4. Passes repeat until none makes progress: first those that remove something, and then also those that make
+   the scenario easier to read.
+5. Any message can make an agent draw a random number; a write, for example, resets an election timer. So
+   removing an operation or fault can change all that follows, and hide the failure by chance. When nothing
+   more can be removed, each candidate is therefore also tried with other values of `entropy`.
+6. Real processes are not deterministic, so rule 2 does not hold for them. A candidate must fail twice. Each
+   run takes real time, so the first passes focus on the evidence and on idle time.
 
-Lists are made smaller by delta debugging (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing
-Input", TSE 2002): ever smaller parts are left out. Chance does not reshuffle what is left
-(`harness.worlds.sim.randomness`), which is why this works at all.
+Lists are reduced by delta debugging (Zeller and Hildebrandt, "Simplifying and Isolating Failure-Inducing
+Input", TSE 2002), which removes ever smaller chunks. This works because the simulator's random draws are
+keyed (`harness.worlds.sim.randomness`): removing one event does not shift the draws of the others.
 """
 
 from __future__ import annotations
@@ -37,48 +36,50 @@ from splitbrain.harness.simulation.script import Invocation
 from splitbrain.harness.store.spec import node_names
 
 RUNS_MAX = 1500
-"""How many runs a shrink may take: some minutes."""
+"""The default budget of simulated runs, which takes a few minutes."""
 REAL_RUNS_MAX = 80
-"""The same on real processes."""
+"""The default budget of runs with real processes."""
 STEP_SECONDS = 0.2
-"""Between two steps on real processes that are not to race."""
+"""The gap that keeps two steps from racing on real processes."""
 MARGIN_SECONDS = 1.0
 REAL_ATTEMPTS = 3
-"""How often real processes get the chance to fail as they did."""
+"""The number of attempts to reproduce the original failure on real processes."""
 
 
 ENTROPIES = 8
-"""How many others a smaller scenario is tried with (rule 5)."""
+"""The number of other `entropy` values to try for each candidate (rule 5)."""
 
 
 PARTS_MAX = 64
-"""Into how many parts departures are divided at most: there may be thousands."""
+"""The maximum number of chunks that departures are split into. A scenario can have thousands of
+departures."""
 
 
 class NotFailing(Exception):
-    """There is nothing to shrink: the scenario does not fail."""
+    """An error for a scenario that cannot be shrunk, because it does not fail."""
 
 
 @dataclass
 class Shrinking:
-    """One scenario on its way to being small."""
+    """The state of a shrink: the smallest failing scenario so far, and the budget of runs."""
 
     best: Scenario
     played: Played
-    """What came of the best."""
+    """The result of running `best`."""
     runs_max: int = RUNS_MAX
     on_progress: Callable[[Scenario, int], None] = lambda scenario, runs: None
     enough: Callable[[], bool] = lambda: False
-    """Asked before each run: whether the best so far will do."""
+    """Called before each run. Shrinking stops when it returns True."""
     entropies: range = range(0)
-    """What a smaller scenario is also tried with."""
+    """The other `entropy` values that `reduce` tries."""
     runs: int = 0
     seen: set[bytes] = field(default_factory=set)
-    """What was tried already."""
+    """The hashes of the candidates that have been tried."""
 
     def try_(self, candidate: Scenario) -> bool:
-        """Whether the candidate fails in the same way; if so, it is the best from now on."""
-        key = blake2b(msgspec.json.encode(candidate)).digest()  # there may be thousands, of megabytes each
+        """Run the candidate, and make it `best` if it fails for the same reason. Return whether it did."""
+        # Keep only a hash: there may be thousands of candidates, each of megabytes.
+        key = blake2b(msgspec.json.encode(candidate)).digest()
         if self.runs >= self.runs_max or key in self.seen or self.enough():
             return False
         self.seen.add(key)
@@ -97,23 +98,24 @@ class Shrinking:
         self.runs += 1
         try:
             played = play(candidate)
-        except (ValueError, KeyError):  # it makes no sense any more
+        except (ValueError, KeyError):  # the candidate is not a valid scenario
             return None
         return played if played.reason == self.played.reason else None
 
     def change(self, **fields: Any) -> bool:
-        """Try the best with other values; False if they are the same."""
+        """Try `best` with these fields replaced. Return whether that changed `best`."""
         candidate = msgspec.structs.replace(self.best, **fields)
         return candidate != self.best and self.try_(candidate)
 
     def reduce(self, candidate: Scenario) -> bool:
-        """Whether the candidate, which lacks something, fails in the same way, under whatever entropy."""
+        """Try a smaller candidate with its own entropy, then with each of `entropies`. Return whether one
+        failed."""
         return self.try_(candidate) or any(
             self.try_(msgspec.structs.replace(candidate, entropy=entropy)) for entropy in self.entropies
         )
 
     def leave_out(self, **fields: Any) -> bool:
-        """The same for the best with other values, which must be smaller ones."""
+        """Call `reduce` on `best` with these fields replaced. The new values must be smaller."""
         return self.reduce(msgspec.structs.replace(self.best, **fields))
 
 
@@ -125,8 +127,11 @@ def shrink(
     enough: Callable[[], bool] = lambda: False,
     on_exhausted: Callable[[int], object] = lambda runs: None,
 ) -> Scenario:
-    """The smallest scenario found that fails as this one does, once `enough` says so or nothing makes it
-    smaller. `on_exhausted` hears if the runs are used up first. Raises NotFailing."""
+    """Return the smallest scenario found that fails for the same reason. Raises NotFailing.
+
+    Shrinking stops when no pass makes progress, when `enough` returns True, or after `runs_max` runs. In the
+    last case it calls `on_exhausted`. It calls `on_progress` with each new best scenario.
+    """
     real = scenario.world != "sim"
     played = _reproduced(scenario) if real else play(scenario)
     if played.shown is None:
@@ -151,7 +156,7 @@ def shrink(
 
 
 def _reproduced(scenario: Scenario) -> Played:
-    """A run on real processes that fails as the recorded run did. Raises NotFailing."""
+    """Run the scenario on real processes until its recorded failure returns. Raises NotFailing."""
     for _ in range(REAL_ATTEMPTS):
         played = play(scenario)
         if played.shown is not None and scenario.failure in (None, played.shown):
@@ -175,7 +180,7 @@ def _repeat(state: Shrinking, passes: Sequence[Callable[[Shrinking], None]]) -> 
 
 
 def _cut_the_end(state: Shrinking) -> None:
-    """What came after the failure was seen has nothing to do with it."""
+    """Remove everything that happens after the evidence of the failure."""
     played = state.played
     last_ns = int(played.history.time[-1]) if len(played.history) else 0
     if played.evidence is not None and played.evidence.operations:
@@ -196,9 +201,9 @@ def _drop_other_keys(state: Shrinking) -> None:
 
 
 def _keep_the_evidence(state: Shrinking) -> None:
-    """Only the operations that show the failure, and no fault that began after them.
+    """Try keeping only the operations in the evidence, and the faults that began before their end.
 
-    They are first tried one after the other, in the order of their ends and then of their beginnings. Such a
+    The operations are first tried sequentially: ordered by completion, and then by invocation. A sequential
     scenario depends on no race, and is easy to read.
     """
     played, scenario = state.played, state.best
@@ -234,7 +239,7 @@ def _keep_the_evidence(state: Shrinking) -> None:
 
 
 def _keep_its_surroundings(state: Shrinking) -> None:
-    """Only the operations up to shortly after the evidence; if that will do, also from shortly before it."""
+    """Try keeping only the operations near the evidence, or else all operations up to shortly after it."""
     played, scenario = state.played, state.best
     if played.evidence is None or not played.evidence.operations:
         return
@@ -252,7 +257,7 @@ def _keep_its_surroundings(state: Shrinking) -> None:
 
 
 def _close_gaps(state: Shrinking) -> None:
-    """Less idle time between the steps: none to speak of, or enough for an election."""
+    """Shorten the idle time between steps to almost nothing, or else to enough for an election."""
     for longest in (STEP_SECONDS, 3.0):
         sooner = _spaced(state.best, 0.0, longest)
         if sooner.time_limit < state.best.time_limit - longest and state.try_(sooner):
@@ -260,7 +265,7 @@ def _close_gaps(state: Shrinking) -> None:
 
 
 def _spaced(scenario: Scenario, shortest: float, longest: float) -> Scenario:
-    """The same steps in the same order, with gaps of so many seconds between them."""
+    """Return the scenario with each gap between steps clamped to between `shortest` and `longest` seconds."""
     times = sorted({0.0, scenario.time_limit, *map(_at, (*scenario.operations, *scenario.faults))})
     gaps = (min(max(later - earlier, shortest), longest) for earlier, later in pairwise(times))
     moved = {old: round(new, 4) for old, new in zip(times, accumulate(gaps, initial=0.0), strict=True)}
@@ -282,7 +287,7 @@ def _drop_the_rest_of_the_run(state: Shrinking) -> None:
 
 
 def _drop_departures(state: Shrinking) -> None:
-    """All of one place, then ever smaller parts: of many, single ones must wait until there are fewer."""
+    """Remove the departures of one place at a time, and then chunks. Chunks get smaller as the list does."""
     for place in dict.fromkeys(one.place for one in state.best.departures):
         kept = [one for one in state.best.departures if one.place != place]
         if len(kept) < len(state.best.departures):
@@ -307,7 +312,7 @@ def _drop_operations(state: Shrinking) -> None:
 
 
 def _fewer(state: Shrinking, field: str, leave_out: Callable[..., bool], size_min: int = 0) -> None:
-    """Leave out parts of a list, first all of it, then ever smaller ones, of more items than `size_min`."""
+    """Try removing chunks of a list: the whole list, then halves, and so on while they exceed `size_min`."""
     if not getattr(state.best, field) or leave_out(**{field: []}):
         return
     size = (len(getattr(state.best, field)) + 1) // 2
@@ -321,7 +326,7 @@ def _fewer(state: Shrinking, field: str, leave_out: Callable[..., bool], size_mi
 
 
 def _soften_faults(state: Shrinking) -> None:
-    """Fewer links, nodes and clocks in each fault, and clocks with less that is wrong."""
+    """Make each fault affect fewer links, nodes and clocks."""
     for position, fault in enumerate(state.best.faults):
         if not isinstance(fault.value, dict):
             continue
@@ -333,7 +338,7 @@ def _soften_faults(state: Shrinking) -> None:
 
 
 def _mend_clock(state: Shrinking, position: int, node: str) -> None:
-    """Altogether, or else its rate or its offset: real clocks have no other rate."""
+    """Try removing a node's clock skew, or else only its drift or its offset. Real clocks cannot drift."""
     for right in ({"offset": 0.0, "rate": 1.0}, {"rate": 1.0}, {"offset": 0.0}):
         faults = list(state.best.faults)
         at, f, value = faults[position].at, faults[position].f, faults[position].value
@@ -361,14 +366,15 @@ def _fewer_in_fault(state: Shrinking, position: int, name: str) -> None:
 
 
 def _drop_nodes(state: Shrinking) -> None:
-    """A cluster of three, or of fewer client agents, if that will do."""
-    while state.best.nodes > 3 and state.best.datacenters == 1:  # which all have as many
+    """Remove nodes while the failure remains, down to three."""
+    while state.best.nodes > 3 and state.best.datacenters == 1:  # datacenters must have equal sizes
         if not any(state.reduce(smaller) for smaller in _without_a_node(state.best)):
             return
 
 
 def _without_a_node(scenario: Scenario) -> Iterator[Scenario]:
-    """The scenario with each node taken out in turn (two servers at once, to keep their number odd)."""
+    """Yield the scenario without each node in turn. Servers are removed in pairs, to keep their number
+    odd."""
     names = node_names(scenario.nodes)
     if scenario.servers < scenario.nodes:
         gone = [{name} for name in reversed(names[scenario.servers :])]
@@ -380,7 +386,7 @@ def _without_a_node(scenario: Scenario) -> Iterator[Scenario]:
 
 
 def _renamed(scenario: Scenario, kept: Sequence[str], servers: int) -> Scenario:
-    """Only these nodes, as n1, n2, ...; what others did or suffered is left out."""
+    """Return the scenario with only the `kept` nodes, renamed n1, n2, ..., and without the others' events."""
     new = {name: f"n{number}" for number, name in enumerate(kept, 1)}
     count = len(kept)
     threads: dict[int, int] = {}
@@ -414,12 +420,12 @@ def _renamed(scenario: Scenario, kept: Sequence[str], servers: int) -> Scenario:
 
 
 def _next_thread(threads: dict[int, int], place: int, nodes: int) -> int:
-    """The lowest thread of the node in this place that is not among the new ones."""
+    """Return the lowest unassigned thread that connects to the node at index `place`."""
     return place + nodes * sum(thread % nodes == place for thread in threads.values())
 
 
 def _renamed_value(value: Any, new: dict[str, str]) -> Any:
-    """A fault's value for the nodes that are left."""
+    """Return a fault's value with nodes renamed according to `new`, and all other nodes removed."""
     if not isinstance(value, dict):
         return value
     renamed = dict(value)
@@ -441,7 +447,7 @@ def _renamed_value(value: Any, new: dict[str, str]) -> Any:
 
 
 def _drop_clients(state: Shrinking) -> None:
-    """As few clients as the operations need, each with the same node."""
+    """Remove unused client threads, keeping each operation on the same node."""
     scenario = state.best
     threads: dict[int, int] = {}
     for one in scenario.operations:
@@ -456,7 +462,7 @@ def _drop_clients(state: Shrinking) -> None:
 
 
 def _merge_clients(state: Shrinking) -> None:
-    """An operation of one client by another one of the same node, or of another."""
+    """Move each operation to the lowest-numbered thread on which the failure remains."""
     for position in range(len(state.best.operations)):
         for thread in range(state.best.operations[position].thread):
             operations = list(state.best.operations)
@@ -466,13 +472,13 @@ def _merge_clients(state: Shrinking) -> None:
 
 
 def _have_all_meet(state: Shrinking) -> None:
-    """Operations that fail where they meet need nothing to make them meet if all begin at the same time."""
+    """Start all operations at once, without faults or departures. A plain race needs nothing else."""
     operations = [msgspec.structs.replace(one, at=0.0) for one in state.best.operations]
     state.change(operations=operations, faults=[], departures=[])
 
 
 def _begin_at_once(state: Shrinking) -> None:
-    """What comes first comes right at the start."""
+    """Shift all times so that the first step happens at 0."""
     first = min(map(_at, (*state.best.operations, *state.best.faults)), default=0.0)
     state.change(
         operations=[_moved(one, -first) for one in state.best.operations],
@@ -482,7 +488,7 @@ def _begin_at_once(state: Shrinking) -> None:
 
 
 def _round_times(state: Shrinking) -> None:
-    """Times that are easy to read, as few digits as will do."""
+    """Round times to the fewest digits that keep the failure."""
     for digits in (1, 2, 3):
         state.change(
             operations=[_rounded(one, digits) for one in state.best.operations],
@@ -513,7 +519,7 @@ def _rounded(item: Any, digits: int) -> Any:
 
 
 def _shorten(state: Shrinking) -> None:
-    """No more time than is needed."""
+    """Lower the time limit to shortly after the last step."""
     last = max(map(_at, (*state.best.operations, *state.best.faults)), default=0.0)
     for time_limit in (round(last + 0.1, 1), round(last + 1.0), round(last + 2.0)):
         if time_limit < state.best.time_limit and state.change(time_limit=float(time_limit)):

@@ -9,7 +9,7 @@
     def test_registers_are_linearizable(scenario):
         assert simulate(scenario).failure is None
 
-What Hypothesis finds it also makes small; `splitbrain shrink` does that better, since it knows what a run is.
+Hypothesis shrinks the failures that it finds. `splitbrain shrink` gets further, because it understands runs.
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ def scenarios(
     reads: Any = "consistent",
     **fields: Any,
 ) -> Scenario:
-    """Runs of the register workload: operations of a few clients, and partitions, kills, pauses, power cuts.
+    """Generate scenarios of the register workload, with partitions, kills, pauses and power cuts.
 
-    `fields`: others of `Scenario`, such as `agent` or `system`.
+    `fields` sets other fields of the `Scenario`, such as `agent` or `system`.
     """
     threads = 2 * nodes
     names = [f"n{number}" for number in range(1, nodes + 1)]
@@ -90,9 +90,10 @@ def histories(
     fs: Sequence[str] = ("read", "write", "cas"),
     crashes: bool = True,
 ) -> History:
-    """Histories of registers that obey the rules of `harness.history`, and nothing else: most are wrong.
+    """Generate well-formed register histories. Most of them are not linearizable.
 
-    Reads return any value or None, operations overlap, fail, crash and stay open.
+    Reads return an arbitrary value or None. Operations overlap and fail; with `crashes`, they may also be
+    indeterminate or never complete.
     """
     value = st.one_of(st.none(), st.integers(0, values - 1))
     ends = ("ok", "ok", "ok", "fail", *(("info", "open") if crashes else ()))

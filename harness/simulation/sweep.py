@@ -1,8 +1,7 @@
-"""Many seeds, over all cores: what was reached, how fast, and every failure kept as a scenario.
+"""Simulates many seeds on all cores, tallies the results, and saves each failure as a scenario.
 
-A sweep goes on whatever becomes of one seed: a bug of the simulator's own, the death of the process that ran
-it, a scenario that cannot be written are each told with the seed that it was. Ctrl-C ends it, with what is
-known by then.
+No single seed stops a sweep. A bug in the simulator, a dead worker process and a scenario that cannot be
+written are each reported with their seed. Ctrl-C ends the sweep and keeps the results so far.
 """
 
 from __future__ import annotations
@@ -36,12 +35,12 @@ from splitbrain.harness.store import Outcome
 from splitbrain.harness.workers import capacity
 
 RUNS_OF_A_PROCESS = 100
-"""Then others take their places: each run leaves some megabytes behind."""
+"""The number of runs after which worker processes are replaced, because each run leaks a few megabytes."""
 
 
 @dataclass
 class Tally:
-    """A sweep as it stands."""
+    """The running totals of a sweep."""
 
     began: float = field(default_factory=time.monotonic)
     seeds: int = 0
@@ -49,16 +48,16 @@ class Tally:
     virtual_seconds: float = 0.0
     reached: Counter[str] = field(default_factory=Counter)
     failures: dict[str, list[Seed]] = field(default_factory=dict)
-    """By kind."""
+    """The failed seeds, by failure signature."""
     allowed: dict[str, list[Seed]] = field(default_factory=dict)
-    """What is no failure, and was shown, by kind."""
+    """The seeds that showed an allowed anomaly, by signature."""
     unanswered: list[Seed] = field(default_factory=list)
     """Runs that are `unknown` and have no scenario, because no node was left to answer the final reads."""
     outcomes: Counter[Outcome] = field(default_factory=Counter)
     kept: int = 0
-    """Scenarios that were written,"""
+    """The number of scenarios that were written."""
     lost: list[str] = field(default_factory=list)
-    """and those that were not: the file, and why."""
+    """The path and the error of each scenario that could not be written."""
     last_kept: Path | None = None
 
     def add(self, seed: Seed) -> None:
@@ -78,7 +77,7 @@ class Tally:
         return time.monotonic() - self.began
 
     def line(self) -> str:
-        """How it goes, in a line."""
+        """Return a one-line progress report."""
         failed, allowed = (sum(map(len, kinds.values())) for kinds in (self.failures, self.allowed))
         unknown = self.outcomes["unknown"]
         failed += len(self.unanswered)
@@ -90,7 +89,7 @@ class Tally:
         )
 
     def lines(self) -> Iterator[str]:
-        """Everything, for the end."""
+        """Yield the lines of the final summary."""
         yield self.line()
         yield f"{self.operations:,} operations in {self.virtual_seconds:,.0f} s of virtual time"
         reached = ", ".join(f"{what} {count:,}" for what, count in sorted(self.reached.items()))
@@ -121,13 +120,12 @@ def sweep(
     on_seed: Callable[[Seed, Tally], None] = lambda seed, tally: None,
     tally: Tally | None = None,
 ) -> Tally:
-    """Run every seed with every workload; the scenario of each failure, and of what is allowed, is written
-    into `failures` at once.
+    """Run every seed with every workload of the plan, and return the tally.
 
-    `on`: the scheduler of a Dask cluster, whose workers do it instead of `jobs` processes here.
+    The scenario of each failure or allowed anomaly is written at once into the directory `failures`. If `on`
+    is the address of a Dask scheduler, its workers run the seeds instead of `jobs` local processes.
 
-    Raises `harness.workers.dask.NoCluster`, and KeyboardInterrupt; what there was until then is in `tally`,
-    if one is given.
+    Raises `harness.workers.dask.NoCluster` or KeyboardInterrupt. Pass a `tally` to keep the partial results.
     """
     tally = Tally() if tally is None else tally
     work = ((workload, seed) for seed in seeds for workload in plan.workloads)
@@ -144,8 +142,7 @@ def sweep(
 
 @contextmanager
 def _ctrl_c() -> Iterator[Event]:
-    """Whether it was pressed. (What comes in a finalizer raises KeyboardInterrupt, of which Python makes
-    nothing but a line on stderr.)"""
+    """Yield an event that Ctrl-C sets. Python swallows a KeyboardInterrupt that is raised in a finalizer."""
     pressed = Event()
     if (
         threading.current_thread() is not threading.main_thread()
@@ -166,7 +163,8 @@ def _ctrl_c() -> Iterator[Event]:
 
 
 def _keep(scenario: Scenario, path: Path, tally: Tally) -> None:
-    """Write the scenario, or nothing. (The disk may be full: the seed is known all the same.)"""
+    """Write the scenario. A write error, such as a full disk, goes into the tally and does not end the
+    sweep."""
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         write(scenario, path)
@@ -196,7 +194,7 @@ def _run_all(plan: Plan, work: Iterator[tuple[str, int]], jobs: int) -> Iterator
     try:
         while True:
             suspects: list[tuple[str, int]] = []
-            # Not all at once: a sweep may be of millions of seeds.
+            # Submit only a few at a time: a sweep may have millions of seeds.
             while (
                 not suspects
                 and len(pending) < 2 * jobs
@@ -223,7 +221,7 @@ def _run_all(plan: Plan, work: Iterator[tuple[str, int]], jobs: int) -> Iterator
                 else:
                     yield result
             if suspects:
-                # A process died, and all that was under way with it: who it was shows where each is alone.
+                # A dead process fails every pending seed. Run each one alone to find the cause.
                 suspects += pending.values()
                 pending.clear()
                 pool.shutdown()
@@ -237,7 +235,7 @@ def _run_all(plan: Plan, work: Iterator[tuple[str, int]], jobs: int) -> Iterator
 
 
 def _run_alone(plan: Plan, workload: str, seed: int) -> Seed:
-    """In a process that may die of it."""
+    """Run one seed in its own process. If the process dies, return that as the seed's failure."""
     began = time.monotonic()
     with _pool(1) as pool:
         try:
@@ -252,14 +250,15 @@ def _pool(jobs: int) -> ProcessPoolExecutor:
 
 
 def _begin_work() -> None:
-    """In a process of the pool, before anything else."""
-    # Ctrl-C is for the process that has the workers. (A run that is under way hears of it, and ends.)
+    """Initialize a worker process of the pool."""
+    # The parent handles Ctrl-C. A run in progress installs its own handler, and ends.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     threading.Thread(target=_end_with_parent, daemon=True).start()
 
 
 def _end_with_parent() -> None:
-    """A worker whose parent was killed would wait for more seeds: its siblings keep the queue open."""
+    """Exit when the parent dies. The worker would otherwise wait forever: its siblings keep the queue
+    open."""
     parent = multiprocessing.parent_process()
     assert parent is not None
     parent.join()
@@ -267,7 +266,7 @@ def _end_with_parent() -> None:
 
 
 def parse_seeds(text: str) -> Sequence[int]:
-    """ "7", or "A:B" for A up to, and without, B. Raises ValueError."""
+    """Parse one seed ("7") or a range that excludes its end ("A:B"). Raises ValueError."""
     first, colon, last = text.partition(":")
     try:
         if not colon:

@@ -1,4 +1,4 @@
-"""Scenarios for people: a script that one can read aloud, and a test that one can paste."""
+"""Formats a scenario as a readable timeline, or as a pytest test."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from splitbrain.harness.terminal import printable
 
 
 def script(scenario: Scenario, played: Simulated | None = None) -> str:
-    """What happens, a line each, in the order of time; and what came of it."""
+    """Format the scenario as a timeline with one line per step, followed by its result."""
     lines = [f"{scenario.system}: {scenario.workload}, reads {scenario.reads}: {scenario.size()}"]
     if scenario.bug:
         lines.append(f"with the bug {scenario.bug}")
@@ -98,7 +98,7 @@ def _are_lists_of(values: Any, length: int) -> bool:
 
 
 def test(scenario: Scenario) -> str:
-    """A pytest test that fails as long as the bug is there."""
+    """Return the source of a pytest test that fails until the scenario's bug is fixed."""
     name = _identifier(f"{scenario.workload} {scenario.failure or 'holds'}")
     fields = []
     defaults = Scenario(workload="", time_limit=0.0)

@@ -1,4 +1,4 @@
-"""A night as tests, for `pytest harness/ --nightly`: each waits until the night is done with its entry."""
+"""Presents a night as pytest tests, for `pytest harness/ --nightly`. Each test waits for one entry."""
 
 from __future__ import annotations
 
@@ -20,21 +20,21 @@ from splitbrain.harness.suite.run import explain, tell
 
 
 class Night:
-    """The night of a session. It begins with its first test, and has nothing but what was selected."""
+    """The night of a pytest session. It starts with the first test, and runs only the selected entries."""
 
     def __init__(self, config: pytest.Config) -> None:
-        """Raises PlanError."""
+        """Plan the night from pytest's options. Raises PlanError."""
         path = value(config.option, "plan")
         self.root = Path(value(config.option, "store"))
         self._record = planned(config.option, None if path is None else Path(path))
         self.tests = {_id(entry): entry for entry in self._record.entries}
-        """In the order of the plan."""
+        """The entries by test ID, in the order of the plan."""
         self._keeper: record.Keeper | None = None
         self._finished: Generator[EntryRecord, None, None] | None = None
         self._over: dict[tuple[str, ...], EntryRecord] = {}
 
     def header(self) -> list[str]:
-        """What is told before anything runs."""
+        """Return the lines to print before the night starts."""
         minutes = self._record.budget_seconds / 60
         return [
             f"splitbrain: a night of {len(self.tests)} runs, {minutes:.0f} minutes at most, side by side; "
@@ -42,7 +42,7 @@ class Night:
         ]
 
     def wait(self, entry: EntryRecord, session: pytest.Session) -> EntryRecord:
-        """Go on with the night until it is done with the entry. Raises StoreError."""
+        """Run the night until the entry has finished, and return its record. Raises StoreError."""
         if self._finished is None:
             selected = [getattr(item, "callspec", None) for item in session.items]
             ids = {one for spec in selected if spec is not None for one in spec.params.values()}
@@ -56,17 +56,17 @@ class Night:
         return self._over[entry.key]
 
     def close(self) -> None:
-        """End what goes on."""
+        """Stop any runs in progress, and close the night's record."""
         if self._finished is not None:
             if all(entry.state not in ("planned", "running") for entry in self._record.entries):
-                next(self._finished, None)  # it was the last one: the night is over
+                next(self._finished, None)  # every entry has finished: let the night complete
             self._finished.close()
         if self._keeper is not None:
             self._keeper.close()
 
 
 class Planned:
-    """One entry of the night as a test."""
+    """The value of the `splitbrain_promise` fixture under `--nightly`: one entry of the night."""
 
     def __init__(self, night: Night, name: str, request: pytest.FixtureRequest) -> None:
         self._night = night
@@ -74,7 +74,7 @@ class Planned:
         self._request = request
 
     def keep(self) -> None:
-        """Wait for what comes of it, and fail the test unless every promise was kept."""
+        """Wait for the entry's result, and fail the test unless the system kept every promise."""
         planned = self._night.tests[self._name]
         if planned.state == "skipped":
             pytest.skip(f"skipped: {planned.reason}")

@@ -1,4 +1,4 @@
-"""One run as a test: told in plain words if it fails."""
+"""Performs one run as a pytest test, and formats its summary and its failure message."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ if TYPE_CHECKING:
     from splitbrain.harness.test import Test
 
 OUTCOME = "splitbrain"
-"""The property of a test's report that tells name, outcome and, in lines, the figures of the run."""
+"""The user property of a pytest report that holds the run's name, outcome and summary lines."""
 
 _LARGE_BYTES = 100_000_000
 _FAULTS_SHOWN = 4
-"""In the summary, of each run."""
+"""The number of faults that the summary lists for each run."""
 
 
 class Promise:
-    """One run that is to be done and judged."""
+    """The value of the `splitbrain_promise` fixture: one run, which `run()` performs and checks."""
 
     def __init__(
         self,
@@ -38,17 +38,16 @@ class Promise:
     ) -> None:
         self._config = config
         self._properties = properties
-        """What comes along with the test's report, from whatever process."""
+        """The test's user properties. pytest-xdist sends them to the controller with the report."""
         self._record = record
         self._test = test
         self._soon = soon
-        """The workloads of the runs that may follow: what judges them is compiled meanwhile."""
+        """The workloads of later runs. Their checkers are compiled during this run."""
 
     def keep(self) -> None:
-        """Do the run, and fail the test unless every promise was kept.
+        """Perform the run, and fail the test unless the system kept every promise.
 
-        What was seen beyond the promise, and is allowed, is an expected failure: linearizability was never to
-        be had.
+        An anomaly that the promise allows, such as a stale read, is reported as an expected failure (xfail).
         """
         from splitbrain.harness import execution, store
         from splitbrain.harness.run.recorder import Unwritable
@@ -68,13 +67,13 @@ class Promise:
             pytest.fail(explain(self._record, directory, results), pytrace=False)
 
     def _run(self) -> tuple[Path, Results]:
-        """The whole run, its progress shown through pytest's capture."""
+        """Execute the run with pytest's capture disabled, so that its progress is visible."""
         from splitbrain.harness.execution import execute
 
         options = self._config.option
         capture: Any = self._config.pluginmanager.getplugin("capturemanager")
         with capture.global_and_fixture_disabled():
-            # Who keeps the cluster to look at it presses Enter to let it go.
+            # Release stdin too: a cluster that is kept for inspection waits for Enter.
             capture.suspend_global_capture(in_=True)
             sys.stdout.write("\n")
             return execute(
@@ -89,7 +88,7 @@ class Promise:
 
 
 def tell(properties: list[tuple[str, object]], name: str, directory: Path, results: Results) -> None:
-    """Say in the summary what came of a run."""
+    """Add a run's outcome to the test's user properties, from which the terminal summary is printed."""
     from splitbrain.harness.worlds import node_logs
 
     told = f"{results.operations:>7,} ops in {results.seconds:5.1f} s  {_report(directory)}"
@@ -108,7 +107,7 @@ def tell(properties: list[tuple[str, object]], name: str, directory: Path, resul
 
 
 def _report(directory: Path) -> Path:
-    """The page of a run, or its folder where there was no room for one."""
+    """Return the path of the run's report, or of its directory if the report could not be written."""
     page = directory / "report.html"
     return page if page.exists() else directory
 
@@ -139,7 +138,7 @@ def explain(record: TestRecord, directory: Path, results: Results) -> str:
 
 
 def _promise(directory: Path) -> str | None:
-    """What the run was judged by, as far as it came to be written down."""
+    """Return the promise in the run's record, or None if the record cannot be read."""
     from splitbrain.harness import store
 
     with suppress(store.StoreError, FileNotFoundError):
@@ -148,7 +147,7 @@ def _promise(directory: Path) -> str | None:
 
 
 def _unexpected(results: Results) -> list[str]:
-    """Events that a reader must know of, even if they do not change the outcome."""
+    """Return warnings about events that the user should know of, even if they do not change the outcome."""
     lines = [problem.message for problem in results.problems if problem.kind in ("recovery", "crash")]
     for verdict in results.verdicts:
         lines += [str(verdict.details[name]) for name in ("moment", "untested") if name in verdict.details]
@@ -158,7 +157,7 @@ def _unexpected(results: Results) -> list[str]:
 
 
 def _size(directory: Path) -> list[str]:
-    """A warning if the nodes left much data."""
+    """Return a warning if the nodes left more than `_LARGE_BYTES` of data."""
     with suppress(OSError):
         size = sum(file.lstat().st_blocks * 512 for file in directory.glob("nodes/*/data/**/*"))
         if size > _LARGE_BYTES:
@@ -167,7 +166,7 @@ def _size(directory: Path) -> list[str]:
 
 
 def _faults(results: Results) -> list[str]:
-    """What was tested during each fault, a line each; of many the first few."""
+    """Return one line for each of the first few faults, which says what was tested during it."""
     from splitbrain.harness.report.words import fault_line, faults_of
 
     faults = faults_of(results)

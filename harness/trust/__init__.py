@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from splitbrain.harness.store.spec import BaseSpec
 
 NAME_MAX = 255
-"""Characters in a name that a file gives to a class or a bug."""
+"""The maximum length of a class name or bug name in an untrusted file."""
 
 _SHOWN_MAX = 80
 _PROTOCOLS: dict[str, type] = {"system": System, "workload": Workload, "world": World}
@@ -43,7 +43,7 @@ class _Nemesis(Protocol):
 
 
 class Untrusted(Exception):
-    """A file asks for something that needs `--trust`."""
+    """An error for a file that requests something which needs `--trust`."""
 
     def __init__(self, file: Path, field: str, value: str, reason: str) -> None:
         shown = value if len(value) <= _SHOWN_MAX else f"{value[:_SHOWN_MAX]}..."

@@ -36,7 +36,10 @@ def searched(file: Path, *, is_trusted: bool) -> Iterator[None]:
 
 
 def environment(file: Path) -> list[str]:
-    """Return the words that let a trusted command on `file` import what was found beside another file."""
+    """Return an `env PYTHONPATH=...` prefix for a command on `file`, or `[]` if it needs none.
+
+    The prefix lets the command import modules that this process found beside another file.
+    """
     missed = [str(one) for one in registry.also_used() if one not in directories(file)]
     own = filter(None, [os.environ.get("PYTHONPATH")])
     return ["env", f"PYTHONPATH={os.pathsep.join([*own, *missed])}"] if missed else []

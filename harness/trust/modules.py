@@ -33,7 +33,7 @@ _is_predicting = False
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """What importing a module would load."""
+    """The location of a module and of its parent packages, found without importing them."""
 
     name: str
     specs: tuple[ModuleSpec, ...]
@@ -74,7 +74,7 @@ def predicting() -> Iterator[None]:
 
 
 def refusal(found: Found, file: Path) -> str | None:
-    """Return why `file` may not have the module imported, or None if it may."""
+    """Return the reason why the untrusted `file` may not import the module, or None if it may."""
     parts = found.name.split(".")
     if parts[0] in sys.stdlib_module_names or "__main__" in parts:
         return "is not an adapter"

@@ -82,7 +82,7 @@ def _without_splitbrain(line: object) -> list[object]:
 
 
 def is_loaded(manager: pytest.PytestPluginManager) -> bool:
-    """Whether the plugin is registered, under its present name or as `harness.plugin`."""
+    """Return whether the plugin is registered, under its present name or as `harness.plugin`."""
     names = ("splitbrain.harness.plugin", "harness.plugin")
     return any(hasattr(manager.get_plugin(name), _FIXTURE) for name in names)
 

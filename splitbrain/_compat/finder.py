@@ -25,9 +25,9 @@ _WITH_MOVED_NAMES = frozenset(_PREFIX + name.rpartition(".")[0] for name in MOVE
 
 
 class _Finder:
-    """Stands first in `sys.meta_path`, but asks the other finders before it serves an old path.
+    """An import hook for old paths. It is first in `sys.meta_path`, but consults the other finders first.
 
-    In the last place it would miss `harness` in a clone, which Python would load a second time.
+    If it were last, it would miss `harness` in a clone, which Python would then load a second time.
     """
 
     def find_spec(
@@ -57,7 +57,7 @@ class _Finder:
         return next(filter(None, (one.find_spec(name, path) for one in others)), None)
 
     def _is_unclaimed(self, name: str) -> bool:
-        """Whether the user has no module or package of this top-level name."""
+        """Return whether the user has no module or package with this top-level name."""
         spec = self._ask_others(name, None)
         return spec is None or (_is_in_clone(spec.origin) and not _is_pytest_collecting())
 
@@ -66,7 +66,7 @@ FINDER = _Finder()
 
 
 def _is_in_clone(init_file: str | None) -> bool:
-    """Whether this is the `__init__.py` of a top-level directory of splitbrain's repository."""
+    """Return whether the file is the `__init__.py` of a top-level directory of splitbrain's repository."""
     if init_file is None or os.path.basename(init_file) != "__init__.py":
         return False
     root = os.path.dirname(os.path.dirname(init_file))
@@ -74,7 +74,7 @@ def _is_in_clone(init_file: str | None) -> bool:
 
 
 def _is_pytest_collecting() -> bool:
-    """Whether pytest is importing a file by its path, as `pytest harness/` does. It wants that very file."""
+    """Return whether pytest is importing a file by its path, as for `pytest harness/`. It needs no alias."""
     machinery = (__name__, "splitbrain-compat.pth", "importlib", "_frozen_importlib")
     frame = sys._getframe()
     while frame.f_back and frame.f_globals.get("__name__", "").startswith(machinery):
@@ -150,7 +150,7 @@ class _ForwardingLoader:
 
 
 def install() -> None:
-    """Serve the old paths."""
+    """Install the import hook that serves the old module paths."""
     if FINDER not in sys.meta_path:
         sys.meta_path.insert(0, FINDER)
     stop_assertion_rewriting()
