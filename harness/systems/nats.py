@@ -6,6 +6,8 @@ https://docs.nats.io/nats-concepts/jetstream.
 
 from __future__ import annotations
 
+import asyncio
+import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -19,6 +21,7 @@ from splitbrain.harness.worlds import Cluster, SetupError
 if TYPE_CHECKING:
     from splitbrain.harness.history import Versioned
 
+_CREATION_SECONDS = 15.0
 _MOVE = "change of replicas"
 
 STORAGE = "NATS documentation, JetStream: Persistent and Consistent distributed storage"
@@ -115,16 +118,25 @@ class Nats(System):
             return "" if known else "JetStream has no leader"
 
         await await_nodes(cluster, 30.0, not_ready)
-        client = await self.kv(cluster, options, options.nodes[0])
         wanted = nats_settings.log_configuration(options)
-        try:
-            config = await client.create(nats_settings.replicas(options), options.reads == "stale", wanted)
-        except (Refused, Indeterminate) as error:
-            raise SetupError(f"there is no stream: {error}") from error
-        finally:
-            await client.close()
+        config = await self._create_streams(cluster, options, wanted)
         if ignored := [name for name, value in wanted.items() if value and name not in config]:
             raise SetupError(f"this nats-server ignores stream.{ignored[0]}: check the setting's name")
+
+    async def _create_streams(self, cluster: Cluster, options: Options, log: Mapping[str, Any]) -> Any:
+        """Return the log's configuration. Retries, because a new leader may not know its peers' capacity."""
+        deadline = time.monotonic() + _CREATION_SECONDS
+        client = await self.kv(cluster, options, options.nodes[0])
+        try:
+            while True:
+                try:
+                    return await client.create(nats_settings.replicas(options), options.reads == "stale", log)
+                except (Refused, Indeterminate) as error:
+                    if time.monotonic() > deadline:
+                        raise SetupError(f"there is no stream: {error}") from error
+                await asyncio.sleep(0.2)
+        finally:
+            await client.close()
 
     async def settled(self, cluster: Cluster, options: Options) -> bool:
         """Return whether each server has caught up with all of its streams."""
