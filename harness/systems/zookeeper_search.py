@@ -32,7 +32,7 @@ SEARCH_SPACE = SearchSpace(
         _optional("learner.closeSocketAsync", "true"),
         _optional("snapshot.compression.method", "gz"),
     ),
-    nodes=(3, 3, 5),
+    nodes=(3, 5),  # only with five can two servers fall behind at once
     moments={"demotion": "Incremental reconfig"},
     events={
         "a server saved a snapshot": "Snapshotting: 0x",
