@@ -110,7 +110,7 @@ ROWS = (
 
 NEWEST = (
     Release("etcd", "3.7.5"),
-    Release("nats", "2.15.4"),
+    Release("nats", "2.15.3"),  # later ones need Go 1.27
     Release("zookeeper", "3.10.0"),
     Release("redis", "8.8.0"),
     Release("redis-cluster", "8.8.0"),
