@@ -155,7 +155,7 @@ class Workload(Protocol):
     def waits(self, operation: Operation) -> float:
         """Return how many seconds the operation asks the system to block, as a blocking query does.
 
-        That time does not count as a slow response. The default is 0.
+        A response counts as late if it takes a second longer than that. The default is 0.
         """
         return 0.0
 

@@ -1,20 +1,22 @@
-"""The report: one self-contained page of a run, from what is in its folder.
+"""Builds a run's report: one self-contained HTML page, made from the files in the run's directory.
 
 Rules
 -----
-1. The page needs no network and cannot use one: its Content-Security-Policy forbids every request, and every
-   script but the two that were put in here (by their hashes).
-2. The verdict comes first, as plain HTML that is there before any script runs; so does the evidence, as SVG.
-   Charts follow when the browser is idle.
-3. Whatever a client read, an agent logged or a nemesis said is text: escaped by the template, and set by the
-   script as text, never as markup.
-4. Whatever is missing, damaged or too long to show is said in words in its place; the page never fails.
+1. The page needs no network and cannot use one. Its Content-Security-Policy forbids every request, and
+   allows only the embedded scripts, by their hashes.
+2. The verdict comes first, as plain HTML that needs no script. So does the evidence, as SVG. Charts are
+   drawn when the browser is idle.
+3. Values from clients, logs and nemeses are never treated as markup. The template escapes them, and the
+   scripts insert them as text.
+4. The page never fails. Where data is missing, damaged or too long, the page says so instead.
 
-Parts: `folder` (what is there), `carried` (the run itself, to be judged again), `words`, `evidence` (small
-pictures), `linearization` and `cycle` (interactive ones), `protocol` (what nodes did) and `told` (that by
-logs), `series` and `charts` (Bokeh), `logs`; page.html, pictures.html, page.css, page.js, protocol.js. What
-other pages share is in `pages`, base.css and base.js.
-`python -m splitbrain.harness.report.screenshot` makes a picture of a page.
+Modules: `folder` loads the run, and `embedded_run` packs it into the page. `words` formats text. `evidence`,
+`linearization` and `cycle` lay out the diagrams of violations. `protocol` and `log_events` prepare the
+protocol view, `series` and `charts` the Bokeh charts, and `logs` the log viewer. The templates and scripts
+are page.html, pictures.html, page.css, page.js and protocol.js. `pages`, base.css and base.js are shared with
+the store's index.
+
+`python -m splitbrain.harness.report.screenshot` takes a screenshot of a report.
 """
 
 from __future__ import annotations
@@ -40,16 +42,15 @@ _HERE = Path(__file__).parent
 
 
 def write(directory: Path) -> Path:
-    """Write `report.html` into a run's folder and return its path.
+    """Write `report.html` into a run's directory, and return its path. The run may be incomplete.
 
-    Takes whatever the folder holds. NotADirectoryError if there is none; OSError if the page cannot be
-    written.
+    Raises NotADirectoryError if the directory is missing, and OSError if the page cannot be written.
     """
     return pages.write(directory / "report.html", page(load(directory)))
 
 
 def page(run: Run) -> str:
-    """The page of a run."""
+    """Render the run's report as HTML."""
     from splitbrain.harness.report import figures
 
     data, shown = _content(run)
@@ -79,7 +80,7 @@ def page(run: Run) -> str:
 
 
 def _content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
-    """What the page's script gets, and what the template gets."""
+    """Return the data for the page's scripts, and the variables for its template."""
     from splitbrain.harness.report import (
         cycle,
         evidence,
@@ -132,7 +133,7 @@ def _content(run: Run) -> tuple[dict[str, Any], dict[str, Any]]:
 
 
 def _history_content(run: Run, data: dict[str, Any]) -> dict[str, Any]:
-    """What of `_content` comes from the history: fills `data`, returns what the template gets."""
+    """Add the history's charts and operations to `data`, and return the history's template variables."""
     from splitbrain.harness.report import charts, series, shades
 
     assert run.history is not None
@@ -174,7 +175,7 @@ def _history_content(run: Run, data: dict[str, Any]) -> dict[str, Any]:
 
 
 def _times(operations: series.Operations) -> dict[str, dict[str, str]]:
-    """Start (from the previous operation's) and duration in whole microseconds: small numbers pack well."""
+    """Encode start times as deltas, and durations, in whole microseconds. Small numbers compress well."""
     import numpy as np
 
     start, end = (np.rint(times * 1e6).astype(np.int64) for times in (operations.start, operations.end))
@@ -195,5 +196,5 @@ def _json(data: dict[str, Any]) -> bytes:
 
 
 def _packed(data: bytes) -> str:
-    """gzip in base64: a third of the size, and nothing that a browser could take for markup."""
+    """Compress with gzip and encode as base64. The result is a third of the size, and contains no markup."""
     return base64.b64encode(gzip.compress(data, compresslevel=6, mtime=0)).decode()

@@ -1,12 +1,14 @@
-"""The charts: Bokeh models made here, the many points filled in by the browser.
+"""Builds the report's charts as Bokeh models. The browser fills in the points of the large charts.
 
-Why Bokeh: it is a well-kept library whose Python wheel carries its script, so a page needs no network and
-this repository no copy of it. Why the points come later: what one sees of 100,000 operations is at most one
-mark per pixel, so `page.js` reduces them to the pixels of the stretch that is shown, each time that changes
-(outcomes apart, offending ones never merged). That is exact at every zoom and quick without a GPU.
+Bokeh is well maintained, and its Python wheel contains its script. So a page needs no network, and this
+repository needs no copy of the script.
 
-All charts share one horizontal range: zooming into one zooms into all. Colours are not set here: a glyph's
-first tag names a CSS variable (`ok`, `fail`, ...) which `page.js` reads for light and dark.
+A chart of 100,000 operations can show at most one mark per pixel. On each zoom, `page.js` therefore reduces
+the visible operations to pixels. It keeps outcomes apart, and never merges offending operations. This is
+exact at every zoom level, and fast without a GPU.
+
+All charts share one time range, so they zoom together. Theme colours are not set here: a glyph's first tag
+names a CSS variable (`ok`, `fail`, ...), which `page.js` reads for the light or dark theme.
 """
 
 from __future__ import annotations
@@ -29,9 +31,9 @@ if TYPE_CHECKING:
     from splitbrain.harness.store import MarkRecord
 
 MARKERS = ("circle", "square", "triangle", "diamond")
-"""Of the scatter's points, by function: the first ones, in order; the rest have the last."""
+"""The scatter marker of each operation function, in order. Further functions share the last marker."""
 DATACENTERS = ("#4477aa", "#ccbb44", "#228833", "#aa3377", "#66ccee", "#ee8866")
-"""Colours that can be told apart by everybody (Paul Tol), on light and on dark."""
+"""Paul Tol's colour-blind-safe colours. They are distinct on light and dark backgrounds."""
 _SIDES = columns("left", "right", "top", "bottom")
 _TIP = (
     '<div style="max-width:26rem;font:13px/1.45 system-ui,sans-serif"><b>@what</b><br>@when<br>'
@@ -50,7 +52,7 @@ def document(
     offsets: series.Offsets,
     nodes: Sequence[str],
 ) -> dict[str, Any]:
-    """A Bokeh document as JSON values; its roots are named as the page's chart elements."""
+    """Return all charts as a Bokeh document of JSON values. Each root has the name of its HTML element."""
     whole = max(seconds, 1e-6)
     span = Model(
         "Range1d", name="span", start=0, end=whole, bounds=(-0.02 * whole, 1.02 * whole), min_interval=2e-6
@@ -88,7 +90,7 @@ def document(
 
 
 def answered_by(bands: Sequence[series.Band]) -> dict[str, str]:
-    """Every datacenter that answered, with its colour."""
+    """Return the colour of each datacenter that responded to a query."""
     names = sorted({band.status for band in bands} - {series.NOWHERE})
     colours = {name: DATACENTERS[number % len(DATACENTERS)] for number, name in enumerate(names)}
     if any(band.status == series.NOWHERE for band in bands):
@@ -97,7 +99,7 @@ def answered_by(bands: Sequence[series.Band]) -> dict[str, str]:
 
 
 class _Charts:
-    """Figures over one horizontal range, with the same faults shaded."""
+    """A factory of charts that share one time range and shade the same faults."""
 
     def __init__(self, span: Model, marks: Sequence[MarkRecord], damage: list[Source]) -> None:
         self.span = span
@@ -105,7 +107,7 @@ class _Charts:
         self.damage = damage
 
     def faults(self) -> Figure:
-        """One lane per kind of fault; the words are hidden by the browser where they do not fit."""
+        """Draw one lane for each kind of fault. The browser hides labels that do not fit."""
         lanes = [number for number, source in enumerate(self.damage) if len(source)]
         plot = Figure("faults", 24 * len(lanes) + 54, self.span, _range(-0.5, len(lanes) - 0.5))
         drawn = []
@@ -131,7 +133,7 @@ class _Charts:
         return plot
 
     def latency(self, operations: series.Operations) -> Figure:
-        """Every operation: from invocation to completion, over the time of its completion."""
+        """Draw each operation's latency against the time of its completion."""
         took = operations.end - operations.start
         plot = self._shaded("latency", 300, _latencies(took[took > 0]), label="latency", log=True)
         density = _empty("latency-density", "image", "x", "y", "dw", "dh")
@@ -161,7 +163,7 @@ class _Charts:
         for (name, values), dash in zip(rates.quantiles.items(), ([], [], [6, 3], [2, 2]), strict=True):
             source = Source({"x": middle, "y": np.maximum(values, y_range.attributes["start"] / 10)})
             plot.draw("Line", source, columns("x", "y"), tag=name, line_width=2, line_dash=dash)
-            # A bin between two empty ones has no line to be on.
+            # A bin between two empty bins has no line segment, so also draw points.
             plot.draw("Scatter", source, columns("x", "y"), tag=name, size=3)
         return plot
 
@@ -176,7 +178,7 @@ class _Charts:
         return plot
 
     def timeline(self, operations: series.Operations) -> Figure:
-        """A row per client thread, a bar per operation from invocation to completion."""
+        """Draw one row per client thread, with a bar for each operation from invocation to completion."""
         count = len(operations.rows)
         height = int(min(max(count * 18, 160), max(480, count * 8))) + 44
         plot = self._shaded("timeline", height, _range(count - 0.5, -0.5))
@@ -218,7 +220,7 @@ class _Charts:
         return plot
 
     def clocks(self, offsets: series.Offsets) -> Figure:
-        """A line per node: by how much its wall clock was off. Small offsets are seen beside large ones."""
+        """Draw each node's wall clock offset, on a scale that shows both small and large offsets."""
         ticks = {_height(seconds): words for seconds, words in _OFFSETS.items()}
         heights = [_height(one) for _, values in offsets.values() for one in values if np.isfinite(one)]
         low, high = min([*heights, -1.0]), max([*heights, 1.0])
@@ -243,7 +245,7 @@ class _Charts:
         return plot
 
     def membership(self, bands: Sequence[series.Band], nodes: Sequence[str]) -> Figure:
-        """A group per target, a line per observer; or a line per target in a large cluster."""
+        """Draw each member's status, with one line per observer. A large cluster gets one line per member."""
         single = len(nodes) > series.OBSERVERS_MAX
         pairs = {(band.target, band.observer) for band in bands}
         order = {node: place for place, node in enumerate(nodes)}
@@ -291,7 +293,7 @@ class _Charts:
         return plot
 
     def answers(self, bands: Sequence[series.Band], nodes: Sequence[str]) -> Figure:
-        """A line per node: from which datacenter its clients were answered."""
+        """Draw one line per node that shows which datacenter served its clients."""
         asked = {band.observer for band in bands}
         lanes = [node for node in nodes if node in asked]
         rows = Model("FactorRange", factors=lanes[::-1], range_padding=0.02)
@@ -317,7 +319,7 @@ class _Charts:
     def _shaded(
         self, name: str, height: int, y_range: Model, *, label: str = "", log: bool = False
     ) -> Figure:
-        """A figure on which the faults can be seen."""
+        """Return an empty figure with the faults shaded in its background."""
         plot = Figure(name, height, self.span, y_range, label=label, log=log)
         if log:
             decades = [10.0**power for power in range(-9, 5)]
@@ -338,7 +340,7 @@ class _Charts:
 
 
 def clock_colours(offsets: Iterable[str]) -> dict[str, str]:
-    """Of the nodes whose clocks were read."""
+    """Return a colour for each node whose clock was read."""
     return {node: DATACENTERS[number % len(DATACENTERS)] for number, node in enumerate(sorted(offsets))}
 
 
@@ -356,7 +358,7 @@ _OFFSETS = {
 
 
 def _height(offset: float) -> float:
-    """Where an offset is drawn: as its logarithm, but for those below some ms, which are next to nothing."""
+    """Map a clock offset to its y coordinate: logarithmic, but linear within a few milliseconds of zero."""
     return math.copysign(math.log10(1 + abs(offset) / 0.003), offset)
 
 
@@ -365,13 +367,13 @@ def _range(start: float, end: float) -> Model:
 
 
 def _latencies(values: NDArray[np.float64]) -> Model:
-    """A range that has them all."""
+    """Return an axis range that covers all the latencies."""
     low, high = (float(values.min()), float(values.max())) if len(values) else (1e-3, 1.0)
     return _range(low / 1.5, high * 1.5)
 
 
 def _empty(name: str, *names: str) -> Source:
-    """To be filled in by the browser."""
+    """Return a data source with empty columns, which the browser fills."""
     return Source({column: [] for column in (*names, "what", "when", "who", "hint")}, name)
 
 

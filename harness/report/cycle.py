@@ -1,11 +1,11 @@
-"""The picture of a cycle: transactions as boxes, each with an arrow to the one that has to come after it.
+"""Lays out the diagram of a dependency cycle: a box for each transaction, with an arrow to its successor.
 
-What is drawn is a checker's own data, "cycle" of its evidence: in order around it, the completion's event
-("op"), the transaction in words ("text"), the kind of the edge to the next one ("edge"), and why that is
-there ("why"). Data of another form is no picture; a field that is missing is left out.
+The input is the "cycle" entry in the evidence's details. Each step has the index of the completion event
+("op"), the transaction as text ("text"), the kind of the edge to the next step ("edge"), and the reason for
+that edge ("why"). Malformed data gives no diagram, and a missing field is omitted.
 
-Two boxes stand in a row; more of them on an ellipse, as wide as the shortest arrow needs for its label.
-Transactions are called T1, T2, ... in the order in which they began, as in the checker's sentences.
+Two boxes are placed side by side. More are placed on an ellipse, which grows until every arrow fits its
+label. Transactions are named T1, T2, ... in order of invocation, as in the checker's messages.
 """
 
 from __future__ import annotations
@@ -23,17 +23,19 @@ from splitbrain.harness.report.words import value_text
 from splitbrain.harness.verdict import Evidence
 
 WORDS_MAX = 8
-"""More boxes hold their names alone."""
+"""In a cycle with more transactions than this, the boxes show only names."""
 BOXES_MAX = 40
-"""More are told in words alone."""
+"""A cycle with more transactions than this is shown only as a list."""
 
 _LINE, _CHARACTERS, _LINES_MAX = 16, 26, 4
 _PAD = 12
-_ARROW = 112.0  # the shortest: room for "realtime" and its head
-_BEND = 34.0  # of the arrows of two boxes
+_ARROW = 112.0  # the minimum length, which fits the label "realtime" and the arrowhead
+_BEND = 34.0  # how far the two arrows between two boxes curve apart
 
 
 class _Given(msgspec.Struct):
+    """One step of the cycle, as the checker recorded it."""
+
     op: int = -1
     text: str = ""
     edge: str = ""
@@ -57,10 +59,10 @@ class Arrow:
     line: str
     """An SVG path."""
     head: str
-    """Points of a polygon."""
+    """The arrowhead, as the points of an SVG polygon."""
     x: float
     y: float
-    """Where the label is."""
+    """`x` and `y` are the position of the label."""
     label: str
     width: float
     note: str
@@ -68,7 +70,7 @@ class Arrow:
 
 @dataclass(frozen=True, slots=True)
 class Word:
-    """One transaction and its edge, in words."""
+    """The description of one transaction, and of its edge to the next one."""
 
     name: str
     text: str
@@ -82,13 +84,13 @@ class Cycle:
     width: float
     height: float
     boxes: list[Box]
-    """None if there are too many to draw."""
+    """Empty if there are too many transactions to draw."""
     arrows: list[Arrow]
     words: list[Word]
 
 
 def picture(history: History | None, evidence: Evidence) -> Cycle | None:
-    """None if the evidence carries no cycle."""
+    """Lay out the evidence's cycle. Return None if it has none."""
     try:
         steps = msgspec.convert(evidence.details.get("cycle"), list[_Given])
     except msgspec.ValidationError:
@@ -125,7 +127,7 @@ def picture(history: History | None, evidence: Evidence) -> Cycle | None:
 
 
 def _names(history: History | None, steps: list[_Given]) -> list[str]:
-    """In the order of invocation if the history tells it, else of completion."""
+    """Name the transactions T1, T2, ... by invocation order, or by completion order without a history."""
     began = [step.op for step in steps]
     if history is not None:
         invoked = dict(
@@ -157,12 +159,12 @@ def _centres(count: int, width: float, height: float) -> list[tuple[float, float
 
 
 def _edge(dx: float, dy: float, width: float, height: float) -> float:
-    """The part of the way from a box's centre along (dx, dy) that is within the box."""
+    """Return the fraction of the vector (dx, dy), starting at a box's centre, that lies inside the box."""
     return min(width / 2 / abs(dx) if dx else 1.0, height / 2 / abs(dy) if dy else 1.0, 1.0)
 
 
 def _between(one: tuple[float, float], other: tuple[float, float], width: float, height: float) -> float:
-    """How long the line between two boxes is, outside of them."""
+    """Return the length of the line between two boxes' centres, without the parts inside the boxes."""
     dx, dy = other[0] - one[0], other[1] - one[1]
     return hypot(dx, dy) * (1 - 2 * _edge(dx, dy, width, height))
 
@@ -176,7 +178,7 @@ def _arrow(
     *,
     bend: float,
 ) -> Arrow:
-    """From the edge of a box to that of the next one; bent to its own left, so that two of them differ."""
+    """Lay out an arrow between the borders of two boxes. It bends left, so opposite arrows do not overlap."""
     dx, dy = other[0] - one[0], other[1] - one[1]
     within = _edge(dx, dy, width, height)
     length = hypot(dx, dy)

@@ -1,9 +1,9 @@
-"""The run itself, in its report: whoever has only the page can judge it again.
+"""Embeds a run's files in its report, so that the page alone is enough to check the run again.
 
     splitbrain check report.html
 
-It is a tar file, gzipped, in base64. A page may come from a stranger: of what it carries, the files below are
-taken, as data, and nothing of it is run.
+The files are stored as a gzipped tar archive in base64. A page may be untrusted, so only the names in `FILES`
+are extracted, and none of them is executed.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ from splitbrain.harness.store import ADAPTER, WORKLOAD, StoreError, formats, pat
 FILES = ("test.json", "verdicts.json", ADAPTER, WORKLOAD, "history.jsonl", protocol_trace.FILE)
 
 PACKED_MAX = 16 << 20
-"""Bytes: trackers of bugs take files of 25 MB."""
+"""The size limit of the archive in bytes. Issue trackers accept attachments of up to 25 MB."""
 _ENTRIES_MAX = 1000
 _FORMAT_FILE = "format.json"
 _FORMAT_BYTES_MAX = 1 << 16
 
 
 class NothingCarried(Exception):
-    """There is no run in this page; the message says why."""
+    """An error for a page that has no usable embedded run. The message says why."""
 
 
 def pack(directory: Path) -> str:
-    """What the page carries of the run in this folder; "" if it is too long."""
+    """Return the run's files as base64 text for its report, or "" if they exceed `PACKED_MAX`."""
     packed = io.BytesIO()
     with (
         gzip.GzipFile(fileobj=packed, mode="wb", compresslevel=6, mtime=0) as compressed,
@@ -46,7 +46,7 @@ def pack(directory: Path) -> str:
             try:
                 data = paths.check(directory / name).read_bytes()
             except (OSError, StoreError):
-                continue  # the page says in its place what is missing
+                continue  # the page reports missing files
             _add(archive, name, data)
     return base64.b64encode(packed.getvalue()).decode() if packed.tell() <= PACKED_MAX else ""
 

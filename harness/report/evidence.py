@@ -1,11 +1,11 @@
-"""The small picture of a violation: just its operations, time to the right, one row per process.
+"""Lays out the diagram of a violation's operations: one row per process, with time running to the right.
 
 Layout
 ------
-Real time would draw two operations of a millisecond, ten seconds apart, as two dots. So the order of events
-is kept exactly and the distances are not: an operation is at least as wide as its words, and what came later
-stands further right. Events are placed from the earliest on, each as far left as its predecessor and its own
-operation's width allow. Where more than BREAK_SECONDS passed between two neighbours, a line says how long.
+On a linear axis, two operations of a millisecond that are ten seconds apart would be two dots. So the diagram
+keeps the exact order of events, but not their distances. Each event is placed as far left as the previous
+event and the width of its operation's label allow. A gap longer than BREAK_SECONDS is marked with a line that
+shows its length.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from splitbrain.harness.report.words import duration_text, operation_text, outco
 from splitbrain.harness.verdict import Evidence
 
 OPERATIONS_MAX = 40
-"""More of them are no small picture; the rest is counted."""
+"""The maximum number of operations in a diagram. The rest are only counted."""
 BREAK_SECONDS = 0.05
 
-CHARACTER = 7.3  # width of one at the font size of the picture
+CHARACTER = 7.3  # the width of one character, in pixels
 _ROW, _BAR = 54, 26
 _TOP, _PAD = 22, 12
 _STEP = 16.0
@@ -47,10 +47,10 @@ class Bar:
     width: float
     label: str
     outcome: str
-    """"ok", "fail", or "info"; open ones are info."""
+    """One of "ok", "fail" and "info". An operation without a completion is "info"."""
     culprit: bool
     title: str
-    """Everything known of it, in one line."""
+    """The tooltip: a full description of the operation in one line."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +61,7 @@ class Row:
 
 @dataclass(frozen=True, slots=True)
 class Break:
-    """Time passed between two neighbours."""
+    """A marker for a gap in the time axis."""
 
     x: float
     text: str
@@ -76,16 +76,16 @@ class Picture:
     breaks: list[Break]
     shades: list[Shade]
     omitted: int
-    """Operations not drawn."""
+    """The number of operations that are not drawn."""
     places: list[int]
-    """All operations of the evidence: positions in `History.operations`."""
+    """The indices in `History.operations` of all operations in the evidence."""
     start: float
     end: float
-    """Seconds since the run began: where the timeline shows them."""
+    """`start` and `end` are the operations' span on the timeline, in seconds since the run began."""
 
 
 def picture(history: History, evidence: Evidence, faults: Sequence[Lasting] = ()) -> Picture | None:
-    """None if the evidence names no client's operation that the history has."""
+    """Lay out the evidence's operations. Return None if it names no client operation of the history."""
     all_places = places(history, evidence)
     if not all_places:
         return None
@@ -138,7 +138,7 @@ def rows_width(labels: Sequence[str]) -> float:
 
 
 def places(history: History, evidence: Evidence) -> list[int]:
-    """The clients' operations whose invocation or completion the evidence names, in order of invocation."""
+    """Return the indices of the client operations that the evidence refers to, in order of invocation."""
     columns = history.operations
     named = [event for event in evidence.operations if 0 <= event < len(history)]
     found = set()
@@ -155,7 +155,7 @@ def places(history: History, evidence: Evidence) -> list[int]:
 def _positions(
     history: History, spans: list[tuple[int, int]], widths: list[float]
 ) -> tuple[dict[int, float], list[Break]]:
-    """The x of every event, and where the axis jumps."""
+    """Return the x coordinate of each event, and the breaks in the time axis."""
     events = sorted({event for span in spans for event in span})
     horizon = len(history)
     x: dict[int, float] = {}
@@ -203,8 +203,11 @@ def _label(history: History, place: int, evidence: Evidence, culprit: bool) -> s
 
 
 def _culprit(evidence: Evidence, named: list[int], invoke: NDArray[np.int64]) -> int | None:
-    """The operation that the summary is about: the accused one, or that whose words come first in it, if the
-    checker gives the operations in words, in order of invocation."""
+    """Return the index of the operation to highlight, if there is one.
+
+    This is the operation that the evidence accuses. Otherwise, if the checker describes each operation in
+    order of invocation, it is the one that the summary mentions first.
+    """
     if evidence.accused is not None:
         return next((place for place in named if invoke[place] == evidence.accused), None)
     words = evidence.details.get("operations")

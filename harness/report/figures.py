@@ -1,7 +1,7 @@
-"""Figures as BokehJS reads them.
+"""Minimal Bokeh models that serialize to the JSON which BokehJS reads.
 
-Bokeh's Python models say the same and check it (`tests/harness/report/test_figures.py` has them do so). But
-to import them takes longer than many a run, and to make them as long again.
+Bokeh's own Python models produce the same JSON, and `tests/harness/report/test_figures.py` uses them to
+validate ours. They are not used here, because importing and building them takes longer than many runs.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ _FONT = "system-ui, sans-serif"
 
 
 class Model:
-    """One of Bokeh's models. What is not given has the default that BokehJS knows."""
+    """A Bokeh model. Attributes that are not given take BokehJS's defaults."""
 
     def __init__(self, kind: str, /, **attributes: Any) -> None:
         self.kind = kind
@@ -27,7 +27,7 @@ class Model:
 
 
 class Source(Model):
-    """A table: the columns that glyphs are drawn from."""
+    """A Bokeh `ColumnDataSource`: the table that glyphs are drawn from."""
 
     def __init__(self, columns: Mapping[str, Any], name: str | None = None) -> None:
         self.columns = dict(columns)
@@ -38,12 +38,12 @@ class Source(Model):
 
 
 def columns(*same: str, **others: str) -> Mapping[str, str]:
-    """Which attributes of a glyph come from columns: those of the same name, and others."""
+    """Map glyph attributes to column names. Each positional name maps to the column of the same name."""
     return {name: name for name in same} | others
 
 
 class Figure(Model):
-    """One chart over time."""
+    """A chart whose horizontal axis is the time of the run."""
 
     def __init__(
         self, name: str, height: int, times: Model, y_range: Model, *, label: str = "", log: bool = False
@@ -53,10 +53,10 @@ class Figure(Model):
         below = _axis("Linear", "time since the run began (s)")
         below.attributes["formatter"] = Model("BasicTickFormatter", use_scientific=False)
         self.axis = _axis(kind, label)
-        """The vertical one."""
+        """The vertical axis."""
         self.axis.attributes |= {"axis_line_color": None, "major_tick_line_color": None}
         self.grid = Model("Grid", dimension=1, axis=self.axis)
-        """Its lines."""
+        """The grid lines of the vertical axis."""
         self._renderers: list[Model] = []
         self._tools = [
             Model("BoxZoomTool", dimensions="width"),
@@ -96,8 +96,11 @@ class Figure(Model):
         level: str = "glyph",
         **values: Any,
     ) -> Model:
-        """One glyph for each row of the source: what `fields` says comes from there, and the rest is the same
-        for all. `tag`: the colour, as `page.js` knows it."""
+        """Draw one glyph for each row of the source, and return the renderer.
+
+        `fields` maps attributes to columns, and `values` sets the attributes that all rows share. `tag` names
+        the theme colour that `page.js` applies.
+        """
         given = {name: {"type": "field", "field": column} for name, column in fields.items()}
         one_for_all = glyph == "Line"
         same = {
@@ -110,12 +113,12 @@ class Figure(Model):
         return self._renderers[-1]
 
     def explain(self, renderers: Sequence[Model], tooltips: str) -> None:
-        """Show these words where the mouse is."""
+        """Show `tooltips` when the pointer is over one of the renderers' glyphs."""
         tool = Model("HoverTool", renderers=renderers, tooltips=tooltips, point_policy="follow_mouse")
         self._tools.append(tool)
 
     def tick(self, ticks: Iterable[float], words: Mapping[Any, str]) -> None:
-        """On the vertical axis."""
+        """Set the ticks of the vertical axis, and their labels."""
         self.axis.attributes |= {"ticker": fixed(ticks), "major_label_overrides": words}
 
 
@@ -140,14 +143,15 @@ def _axis(kind: str, label: str) -> Model:
 
 
 class Literal:
-    """A value that is written as it is."""
+    """A JSON value that is serialized without Bokeh's encoding."""
 
     def __init__(self, value: Any) -> None:
         self.value = value
 
 
 def document(roots: Sequence[Model]) -> dict[str, Any]:
-    """Everything that hangs on the roots, as JSON values; what several have in common is there once."""
+    """Serialize the roots and all models that they refer to as JSON values. A shared model is written
+    once."""
     written: dict[int, str] = {}
 
     def encode(value: Any) -> Any:
@@ -175,7 +179,7 @@ def document(roots: Sequence[Model]) -> dict[str, Any]:
 
 
 def script() -> str:
-    """BokehJS, which the wheel of Bokeh carries."""
+    """Return the source of BokehJS from the installed Bokeh package."""
     found = importlib.util.find_spec("bokeh")
     assert found is not None
     assert found.origin is not None

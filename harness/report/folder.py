@@ -1,8 +1,7 @@
-"""What a run left in its folder, as far as it is there.
+"""Loads the files of a run's directory, tolerating those that are missing or damaged.
 
-A report is wanted most of a run that went wrong, so nothing here raises for what is missing or damaged: each
-piece is there or None, and `Run.warnings` says what is not and why. Only a missing folder and a file of a
-newer release are errors.
+A report matters most when the run went wrong. So an unreadable file becomes None, and `Run.warnings` explains
+why. Only a missing directory and a file from a newer release are errors.
 """
 
 from __future__ import annotations
@@ -34,33 +33,33 @@ _Record = TypeVar("_Record")
 _TEXTS = frozenset(
     (".json", ".yaml", ".yml", ".toml", ".conf", ".cfg", ".ini", ".properties", ".hcl", ".xml")
 )
-"""What configuration is written in."""
+"""The suffixes of configuration files."""
 _TEXT_MAX = 100_000
 _SETUP_MAX = timedelta(minutes=5)
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """One run's folder."""
+    """The readable contents of one run's directory."""
 
     directory: Path
     test: TestRecord | None
     history: History | None
-    """None: there is none, or it cannot be trusted."""
+    """None if the history is missing or damaged."""
     results: Results | None
-    """None: nobody has judged the run yet."""
+    """None if the run has not been checked."""
     steps: Sequence[Step]
-    """What the nodes did, if a world has told."""
+    """The nodes' protocol steps, if the world recorded them."""
     logs: tuple[tuple[str, Path], ...]
-    """Each node that has a log, and where it is; in the order of the nodes."""
+    """The name and log path of each node that has a log, in node order."""
     warnings: list[str] = field(default_factory=list)
 
     @property
     def began(self) -> datetime | None:
-        """When the history's time 0 was, for the logs to be laid beside it.
+        """The wall-clock time of the history's time 0, which aligns the logs with the history.
 
-        The history is written while it happens: its last event came when the file was last changed. A copy
-        without its times falls back on when the run was started, which is before the system was up.
+        It is derived from the history file's modification time, which is the time of the last event. If a
+        copy has lost that time, the run's start time is used, although that is before the setup.
         """
         try:
             started = datetime.fromisoformat(self.test.started if self.test is not None else "")
@@ -76,7 +75,7 @@ class Run:
 
     @property
     def nodes(self) -> tuple[str, ...]:
-        """All nodes of the run: as test.json has them, or else those that the history or the logs name."""
+        """The nodes listed in test.json, or else those named in the history or the logs."""
         if self.test is not None:
             return tuple(self.test.nodes)
         names = {op.node for op in self.history.ops if op.node} if self.history is not None else set()
@@ -88,7 +87,7 @@ class Run:
 
 
 def load(directory: Path) -> Run:
-    """Everything of the run that can be read. Raises NotADirectoryError or NewerFormat."""
+    """Load all readable files of the run. Raises NotADirectoryError or NewerFormat."""
     if not directory.is_dir():
         raise NotADirectoryError(f"{directory}: no such folder of a run")
     formats.check_directory(directory)
@@ -118,8 +117,11 @@ def load(directory: Path) -> Run:
 
 
 def texts(run: Run) -> Sequence[tuple[str, str]]:
-    """What somebody else needs to understand the system as it was tested, by name: the sources, and the
-    configuration of the first node, where that is on this machine."""
+    """Return (name, text) for the files that show how the system was tested.
+
+    These are the sources of the adapter and workload, and the first node's configuration if it is in the
+    run's directory. Secrets in the configuration are redacted.
+    """
     sources = [run.directory / name for name in (ADAPTER, WORKLOAD)]
     # The name comes from a file, so it is compared with the directories that exist and never used as a path.
     homes = [home for home in run.directory.glob("nodes/*") if (home.name,) == run.nodes[:1]]
@@ -168,5 +170,5 @@ def _steps(directory: Path, warnings: list[str]) -> Sequence[Step]:
 
 
 def _natural(name: str) -> tuple[int, str]:
-    """n2 before n10."""
+    """Return a sort key that puts n2 before n10."""
     return len(name), name

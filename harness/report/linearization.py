@@ -1,18 +1,20 @@
-"""The picture of an order that gets stuck: time against process, the steps of the order as numbered dots, the
-object's state after each, and the operation that fits nowhere.
+"""Lays out the diagram of a linearizability violation.
+
+The diagram has one row per process. It shows a partial linearization as numbered dots, the object's state
+after each step, and the *stuck* operation, which cannot be linearized.
 
 Rules
 -----
-1. What is drawn is a checker's own data, "picture" of its evidence (`checkers.linearizability._picture`
-   has the form). Data of another form is no picture; a field that is missing makes a simpler one.
-2. The order of all starts and ends is exact, distances are not (as in `harness.report.evidence`). Each step
-   is as far left as its own start and the step before allow: a dot within its bar is a moment at which the
-   operation may have taken effect.
-3. At most OPERATIONS_MAX operations are drawn, the ones nearest to the one that is stuck. Steps keep their
-   numbers; a state that is followed by a step not drawn ends in an ellipsis.
+1. The input is the "picture" entry in the evidence's details (see `checkers.linearizability._picture`).
+   Malformed data gives no diagram, and a missing field gives a simpler one.
+2. Starts and ends are in exact order, but not to scale (as in `harness.report.evidence`). Each step is as
+   far left as its operation's start and the previous step allow, so a dot within its bar is a possible
+   linearization point.
+3. At most OPERATIONS_MAX operations are drawn: those nearest to the stuck one. Steps keep their numbers. A
+   state that is followed by an omitted step ends in an ellipsis.
 
-Starts and ends are compared by their events where the history has them, because simulated ones often share
-a time; else by their times, in which a start comes before an end.
+Starts and ends are ordered by event index if the history has them, because simulated events often share a
+time. Otherwise they are ordered by time, with starts before ends.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ from splitbrain.harness.report.words import duration_text, value_text
 from splitbrain.harness.verdict import Evidence
 
 OPERATIONS_MAX = 40
-LABEL_MAX, STATE_MAX = 34, 20  # characters that are drawn; the whole is in the note
+LABEL_MAX, STATE_MAX = 34, 20  # in characters; the note has the full text
 
 _LANE = 34  # the lane of states, above the rows
 _ROW, _BAR_AT, _BAR = 60, 24, 26
@@ -38,7 +40,7 @@ _PAD, _STEP, _DOT = 12, 16.0, 8.0
 _BREAK = 3 * _STEP
 
 _Moment = tuple[float, int, int]
-"""Orders starts and ends."""
+"""The sort key of an operation's start or end: (event or time, 0 for a start or 1 for an end, operation)."""
 
 
 class _Operation(msgspec.Struct):
@@ -50,6 +52,8 @@ class _Operation(msgspec.Struct):
 
 
 class _Given(msgspec.Struct):
+    """The partial linearization, as the checker recorded it."""
+
     operations: list[_Operation]
     kind: str = "linearization"
     order: list[int] = []
@@ -60,12 +64,12 @@ class _Given(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One operation taking effect: the dot, and the state that it leaves in the lane above."""
+    """A linearization point: its numbered dot, and the resulting state in the lane above."""
 
     number: int
     x: float
     width: float
-    """Of the state, until the next step."""
+    """The width of the state's box, which extends to the next step."""
     state: str
     """Empty if the evidence has no states."""
 
@@ -77,9 +81,9 @@ class Bar:
     width: float
     label: str
     kind: str
-    """ "ok", "info" (open to the right), or "stuck"."""
+    """One of "ok", "info" (drawn open-ended) and "stuck"."""
     note: str
-    """Everything known of it."""
+    """The full description of the operation."""
     step: Step | None
 
 
@@ -93,11 +97,11 @@ class Linearization:
     before: Step | None
     """The state before the first step that is drawn."""
     path: str
-    """Through the dots, as points of a polyline."""
+    """The line through the dots, as the points of an SVG polyline."""
     stuck: float | None
-    """Where the stuck operation ends: no order gets past it."""
+    """The x coordinate of the stuck operation's end. No linearization gets past it."""
     words: list[str]
-    """The steps in words, in order, then the stuck operation."""
+    """A description of each step in order, followed by one of the stuck operation."""
     omitted: int
     shades: list[Shade]
 
@@ -105,7 +109,7 @@ class Linearization:
 def picture(
     history: History | None, evidence: Evidence, faults: Sequence[Lasting] = ()
 ) -> Linearization | None:
-    """None if the evidence carries no such picture."""
+    """Lay out the evidence's partial linearization. Return None if it has none."""
     try:
         given = msgspec.convert(evidence.details.get("picture"), _Given)
     except msgspec.ValidationError:
@@ -119,7 +123,7 @@ class _Layout:
     def __init__(self, history: History | None, given: _Given, summary: str) -> None:
         self.given = given
         self.summary = summary
-        """What it says already need not be said again."""
+        """The evidence's summary. Notes do not repeat what it says."""
         self.operations = given.operations
         count = len(self.operations)
         self.stuck = given.stuck if given.stuck is not None and 0 <= given.stuck < count else None
@@ -175,14 +179,14 @@ class _Layout:
         )
 
     def _timed(self, x: dict[_Moment, float]) -> Iterator[tuple[int, float]]:
-        """When each start and end was, and its place; nothing of a history without times."""
+        """Yield (time, x) for each start and end that is drawn, unless the history has no times."""
         for at in self.shown if self.timed else ():
             for moment in self.moments[at]:
                 if moment is not None and (time := self._time(moment, at)) is not None:
                     yield round(time), x[moment]
 
     def _nearest(self) -> list[int]:
-        """The operations that are drawn, in the order of their starts."""
+        """Return the operations to draw, which are those nearest to the stuck one, in order of invocation."""
         everyone = range(len(self.operations))
         if len(everyone) <= OPERATIONS_MAX:
             return sorted(everyone, key=lambda at: self.moments[at][0])
@@ -200,7 +204,8 @@ class _Layout:
     def _positions(
         self, labels: dict[int, str]
     ) -> tuple[dict[_Moment, float], dict[int, float], list[Break], float]:
-        """The x of every start and end, of every step, where the axis jumps, and where it ends."""
+        """Return the x of each start and end, the x of each step, the breaks in the axis, and the total
+        width."""
         owner = {moment: at for at in self.shown for moment in self.moments[at] if moment is not None}
         moments = sorted(owner)
         waiting = [at for at in self.order if at in labels]
@@ -228,7 +233,7 @@ class _Layout:
                 lane = at_x + max(self._state_width(self.number[step]), 2 * _DOT + 4)
                 at_x += _DOT - _STEP + 6
             previous = moment
-        # What is open reaches beyond everything that has an end.
+        # An indeterminate operation extends past all completed ones.
         ends = [x[self.moments[at][0]] + _width(labels[at]) for at in self.shown if not self._ended(at)]
         open_end = max([*x.values(), *ends]) + 40 if ends else 0.0
         return x, dots, breaks, max([*x.values(), open_end, lane])
@@ -237,7 +242,7 @@ class _Layout:
         return self.moments[at][1] is not None
 
     def _gap(self, one: _Moment | None, other: _Moment, owner: dict[_Moment, int]) -> float:
-        """Seconds between two neighbours, if their times are known."""
+        """Return the seconds between two adjacent starts or ends, or 0 if a time is unknown."""
         if one is None:
             return 0.0
         before, after = (self._time(moment, owner[moment]) for moment in (one, other))
@@ -252,7 +257,7 @@ class _Layout:
         return f"✕ {text}" if at == self.stuck else text if self._ended(at) else f"{text} (unknown)"
 
     def _state(self, number: int) -> str:
-        """After so many steps; empty if that is not told."""
+        """Return the label of the state after `number` steps, or "" if the evidence has no states."""
         if not self.states:
             return ""
         following = self.order[number] if number < len(self.order) else None
@@ -280,7 +285,7 @@ class _Layout:
 
 
 def _states(states: list[Any], steps: int) -> list[str]:
-    """The state before the first step, and after each; empty if they are not that many."""
+    """Format the initial state and the state after each step. Return `[]` if their number is wrong."""
     texts = [value_text(state, 400) for state in states]
     if len(texts) == steps:
         texts.insert(0, "not told")
@@ -288,7 +293,7 @@ def _states(states: list[Any], steps: int) -> list[str]:
 
 
 def _places(history: History | None, operations: list[_Operation]) -> list[int | None]:
-    """Each one's position in `History.operations`."""
+    """Return each operation's index in `History.operations`, or None for one that is not there."""
     if history is None or not len(history.operations):
         return [None] * len(operations)
     invoke = history.operations.invoke
@@ -303,7 +308,7 @@ def _places(history: History | None, operations: list[_Operation]) -> list[int |
 def _moments(
     history: History | None, operations: list[_Operation], places: list[int | None]
 ) -> list[tuple[_Moment, _Moment | None]]:
-    """Start and end of each, to be compared; an end of None is beyond all others."""
+    """Return the sort keys of each operation's start and end. An indeterminate operation's end is None."""
     made: list[tuple[_Moment, _Moment | None]] = []
     if history is not None and None not in places and len(set(places)) == len(places):
         for number, (one, place) in enumerate(zip(operations, places, strict=True)):
@@ -320,7 +325,7 @@ def _moments(
 
 
 def _name(history: History | None, one: _Operation, place: int | None) -> tuple[str, int, str]:
-    """By which rows are sorted: node, process; and what the row is called."""
+    """Return (node, process, label) for an operation's row. Rows are sorted by this tuple."""
     node = history.ops[int(history.operations.invoke[place])].node if history and place is not None else None
     number = one.process if isinstance(one.process, int) else -1
     name = f"process {one.process}"

@@ -1,7 +1,7 @@
-"""What nodes did, as far as their logs tell: for runs in worlds that do not look into them.
+"""Reconstructs protocol steps from the nodes' logs, for worlds that cannot trace the nodes.
 
-Logs have who was what in which term, whom it voted for, and what it believed of others. Messages and entries
-they have not.
+The logs give each node's role, term, vote, leader and view of the membership. They do not show messages or
+log entries.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from splitbrain.harness.store.protocol_trace import Step
 from splitbrain.harness.systems import etcd, proconsul
 
 _PATTERNS = (proconsul.LOG_PATTERNS, etcd.LOG_PATTERNS)
-"""They are tried on the logs of every system, because many use etcd's Raft library."""
+"""The log patterns to try. All are tried on every system, because many systems use etcd's Raft library."""
 _OF_TERMS = ("role", "vote", "leader")
-"""The events whose lines name a term."""
+"""The kinds of log event that include a Raft term."""
 
 
 def steps(logs: Iterable[Log], history: History | None) -> Sequence[Step]:
-    """In the order of time. That a node was killed only the history says."""
+    """Return the protocol steps in the logs, sorted by time. Kills are taken from the history."""
     logs = list(logs)
     ids = {found[1]: log.node for log in logs for line in log.lines if (found := _search("started", line))}
     told = [step for log in logs for step in _of(log, ids)]
@@ -62,7 +62,7 @@ def _of(log: Log, ids: Mapping[str, str]) -> Iterator[Step]:
         elif events := [(name, match) for name in _OF_TERMS if (match := _search(name, line))]:
             event, found = events[0]
             what, of_term = found.groups()
-            if int(of_term) != term:  # votes and leaders are each term's own
+            if int(of_term) != term:  # a new term resets the vote and the leader
                 term, vote, leader = int(of_term), "", ""
             if event == "role":
                 role, vote = what, log.node if what == "candidate" else vote

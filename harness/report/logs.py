@@ -1,7 +1,7 @@
-"""Nodes' logs for the page: short ones whole, long ones by head and tail, and said aloud.
+"""Reads the nodes' logs for the report. Of a long log, only the head and the tail are read.
 
-A run may leave hundreds of megabytes; only the ends of a file are read. Each line has a level, as far as one
-can tell, and the second of the run at which it was written, if it begins with a date and time.
+A run may log hundreds of megabytes, so the page says how much it omits. Each line gets a level if one is
+recognized, and a time within the run if it begins with a timestamp.
 """
 
 from __future__ import annotations
@@ -12,11 +12,11 @@ from datetime import UTC, datetime, tzinfo
 from pathlib import Path
 
 BUDGET_BYTES = 4 << 20
-"""Of all logs together."""
+"""The size limit for all nodes' logs together."""
 NODE_BYTES_MAX = 256 << 10
 LINE_CHARACTERS_MAX = 2_000
 _HEAD_PART = 4
-"""One part in so many of what is kept comes from the head."""
+"""The head gets 1/_HEAD_PART of a truncated log's budget, and the tail gets the rest."""
 
 LEVELS = ("trace", "debug", "info", "warn", "error")
 _LEVEL = re.compile(
@@ -36,23 +36,23 @@ _TIME = re.compile(
     r'\A(?:\{"level":"\w+","ts":")?(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d)(?:[.,](\d{1,9}))?(Z|[+-]\d\d:?\d\d)?'
 )
 _NEAR_SECONDS = 600.0
-"""A time further than this from the run's start and end is not of this run, or of another zone."""
+"""A timestamp further than this outside the run is from another run, or in another time zone."""
 
 
 @dataclass(frozen=True, slots=True)
 class Log:
-    """One node's log, or its ends."""
+    """One node's log, or its head and tail if it is long."""
 
     node: str
     path: str
-    """Relative to the run's folder."""
+    """The log's path, relative to the run's directory."""
     size: int
-    """Of the whole file, in bytes."""
+    """The size of the whole file, in bytes."""
     lines: list[str]
     levels: list[int]
-    """Per line: index into LEVELS, or -1."""
+    """Each line's level as an index into LEVELS, or -1 if it is unknown."""
     times: list[float | None]
-    """Per line: seconds since the run began."""
+    """Each line's time in seconds since the run began, or None if it is unknown."""
     omitted: int
     """Bytes left out between `lines[:head]` and `lines[head:]`."""
     head: int
@@ -61,7 +61,10 @@ class Log:
 
 
 def read(path: Path, node: str, logs: int, began: datetime | None, seconds: float) -> Log:
-    """The log of one of `logs` nodes, of a run that took `seconds` since it `began` (an aware time)."""
+    """Read one node's log, within its share of the budget. `logs` is the number of logs that share it.
+
+    `began` is the run's start, with a time zone, and `seconds` is its length.
+    """
     relative = f"nodes/{node}/log"
     keep = min(NODE_BYTES_MAX, BUDGET_BYTES // max(logs, 1))
     try:
@@ -70,7 +73,7 @@ def read(path: Path, node: str, logs: int, began: datetime | None, seconds: floa
         return Log(node, relative, 0, [], [], [], 0, 0, str(error))
     omitted = size - len(head) - len(tail)
     if omitted:
-        # Cut at line ends, so that no half line looks like a whole one.
+        # Cut at line ends, so that a partial line is not mistaken for a whole one.
         head = head[: head.rfind(b"\n") + 1] or head
         tail = tail[tail.find(b"\n") + 1 :] or tail
         omitted = size - len(head) - len(tail)
@@ -112,8 +115,10 @@ def _level(line: str) -> int:
 
 
 def _times(lines: list[str], began: datetime | None, seconds: float) -> list[float | None]:
-    """Seconds since the run began. A time without a zone is taken for the zone of `began` or for UTC,
-    whichever puts it into the run."""
+    """Return each line's time in seconds since the run began.
+
+    A timestamp without a zone is read in the zone of `began` or in UTC, whichever places it within the run.
+    """
     if began is None:
         return [None] * len(lines)
     return [_time(line, began, [began.tzinfo or UTC, UTC], seconds) for line in lines]

@@ -1,4 +1,4 @@
-"""What all pages have in common: one file each, which asks for nothing, and shows text as text."""
+"""Renders self-contained HTML pages, which make no network requests and escape all content."""
 
 from __future__ import annotations
 
@@ -21,10 +21,10 @@ _HERE = Path(__file__).parent
 def render(
     template: Path, scripts: Mapping[str, str], styles: Path, *, live: bool = False, **content: Any
 ) -> str:
-    """The page that the template makes of the content, with the common style and script, and its own.
+    """Render the template with `content`, embedding the shared and the page's own styles and scripts.
 
-    Its Content-Security-Policy allows the `scripts`, by their hashes, and no request at all; a `live`
-    page may ask whoever served it.
+    The Content-Security-Policy allows only these scripts, by their hashes, and forbids all requests. A `live`
+    page may send requests to the server that it came from.
     """
     from markupsafe import Markup
 
@@ -53,7 +53,7 @@ def render(
 
 
 def write(path: Path, text: str) -> Path:
-    """Write a page as a whole: whoever has it open never reloads half of it. Raises OSError."""
+    """Write a page atomically, so that a browser never loads half of it. Raises OSError."""
     paths.replace(path, text.encode())
     return path
 

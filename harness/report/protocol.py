@@ -1,4 +1,4 @@
-"""What the nodes did, for the page's script to draw: `protocol.js`."""
+"""Prepares the data of the report's protocol view, in which `protocol.js` draws the nodes' steps."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from splitbrain.harness.store.protocol_trace import Step
 from splitbrain.harness.verdict import Evidence
 
 MESSAGES_MAX = 20_000
-"""More would slow the page down. The run's folder has the rest."""
+"""The maximum number of messages in a report; more would slow the page. The run's directory has them all."""
 EVIDENCE_MAX = 8
 RULES = {
     "One Vote": "A server has one vote in a term. Otherwise two candidates could both get a majority.",
@@ -22,7 +22,7 @@ RULES = {
     "Leader Completeness": "A leader must have every committed entry, since its log overwrites the others.",
     "State Machine Safety": "All servers must apply the same entries in the same order.",
 }
-"""What the name of a violation means, for a reader who does not know Raft."""
+"""An explanation of each Raft invariant, for a reader who does not know Raft."""
 
 
 def picture(
@@ -32,7 +32,7 @@ def picture(
     results: Results | None,
     history: History | None,
 ) -> dict[str, Any]:
-    """Everything that it needs, in seconds."""
+    """Return the data that `protocol.js` draws. Times are in seconds."""
     broken = _broken(steps, results, history)
     messages = steps[0].about == "message"
     drawn = _around(steps, broken) if messages else steps
@@ -53,7 +53,7 @@ def picture(
 
 
 def _why(results: Results | None) -> str:
-    """What is wrong at the moment when the promise breaks."""
+    """Return an explanation of the violation, or "" if there is none."""
     if results is None:
         return ""
     for problem in results.problems:
@@ -65,7 +65,7 @@ def _why(results: Results | None) -> str:
 
 
 def _around(steps: Sequence[Step], broken: float | None) -> Sequence[Step]:
-    """As many messages as a page takes: those that lead to the broken promise, or else the first."""
+    """Return at most MESSAGES_MAX steps: those that lead up to the violation, or else the first ones."""
     end = 0 if broken is None else bisect_right(steps, broken, key=lambda step: step.at) + MESSAGES_MAX // 10
     start = max(0, min(end, len(steps)) - MESSAGES_MAX)
     return steps[start : start + MESSAGES_MAX]
@@ -83,7 +83,7 @@ def _traffic(steps: Sequence[Step], nodes: Sequence[str], results: Results | Non
 
 
 def _evidence(results: Results | None, history: History | None) -> list[dict[str, Any]]:
-    """The answers that show the broken promise, for the story."""
+    """Return the time and text of the last few successful responses in the evidence."""
     if results is None or history is None or (evidence := _first_evidence(results)) is None:
         return []
     answers = [op for index in sorted(evidence.operations) if (op := history.ops[index]).type == "ok"]
@@ -101,13 +101,14 @@ def _first_evidence(results: Results) -> Evidence | None:
 
 
 def _end(fault: Lasting, history: History | None) -> float:
-    """Those that nobody undid last until everything stops, and not until the last operation."""
+    """Return the fault's end in seconds. A fault that was never healed extends past the last operation."""
     undone = history is not None and fault.end_ns < int(history.time[-1])
     return fault.end_ns / 1e9 if undone else 1e9
 
 
 def _broken(steps: Sequence[Step], results: Results | None, history: History | None) -> float | None:
-    """When the promise broke: where everything stopped, or else where the accused operation ended."""
+    """Return the time of the violation: the last step if it stopped the run, or the accused operation's
+    end."""
     if results is None:
         return None
     if any(problem.kind == "violation" for problem in results.problems):

@@ -1,9 +1,9 @@
-"""A picture of a page, by a headless Chromium.
+"""Take a screenshot of a report with headless Chromium.
 
     python -m splitbrain.harness.report.screenshot STORE OUT.png
 
-Needs the `test` extra (selenium) and Debian's `chromium` and `chromium-driver`. The browser reaches
-nothing but this machine.
+Needs the `test` extra (selenium) and Debian's `chromium` and `chromium-driver`. The browser can only connect
+to this machine.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 _FLAGS = (
     "--headless",
-    "--no-sandbox",  # a sandbox needs rights that root in a container has not
+    "--no-sandbox",  # the sandbox needs privileges that root in a container lacks
     "--disable-gpu",
     "--disable-dev-shm-usage",
     "--disable-quic",
@@ -39,7 +39,7 @@ _FLAGS = (
 
 
 def missing() -> str | None:
-    """What keeps a browser from being started, and how to get it; or None."""
+    """Return which dependency of the browser is missing and how to install it, or None."""
     try:
         import selenium  # noqa: F401
     except ImportError:
@@ -51,7 +51,7 @@ def missing() -> str | None:
 
 @contextmanager
 def browser() -> Iterator[Chrome]:
-    """A headless Chromium with a profile of its own, which logs its console and every request."""
+    """Start a headless Chromium with a temporary profile. It logs its console and every request."""
     from selenium.webdriver import Chrome, ChromeOptions
     from selenium.webdriver.chrome.service import Service
 
@@ -89,14 +89,14 @@ def show(driver: Chrome, page: Path, *, width: int = 1440, height: int = 900, da
 
 
 def console(driver: Chrome) -> list[dict[str, Any]]:
-    """What the page has written to its console, and what the browser complained of, since last asked."""
+    """Return the browser console's entries since the previous call."""
     entries = driver.get_log("browser")  # type: ignore[no-untyped-call]
-    # It begins with a page of its own, and complains of that now and then.
+    # Chromium's own start page sometimes logs errors.
     return [entry for entry in entries if not entry["message"].startswith("chrome://")]
 
 
 def requests(driver: Chrome) -> list[str]:
-    """Addresses that pages have asked for since last asked, and not the browser for its own windows."""
+    """Return the URLs that pages have requested since the previous call, without Chromium's own."""
     entries = driver.get_log("performance")  # type: ignore[no-untyped-call]
     messages = [json.loads(entry["message"])["message"] for entry in entries]
     asked = [
@@ -106,7 +106,7 @@ def requests(driver: Chrome) -> list[str]:
 
 
 def take(driver: Chrome, out: Path, *, full: bool = False) -> None:
-    """Write what is shown, or the whole page, as PNG."""
+    """Save a PNG of the viewport, or of the whole page if `full` is set."""
     shot = driver.execute_cdp_cmd("Page.captureScreenshot", {"format": "png", "captureBeyondViewport": full})
     out.write_bytes(base64.b64decode(shot["data"]))
 

@@ -1,6 +1,6 @@
-"""What the charts show, computed from a history: rows of operations, faults, rates, quantiles, membership.
+"""Computes the charts' data from a history: operations, faults, rates, quantiles and membership.
 
-All times are seconds since the run began. An operation's place is its position in `History.operations`.
+All times are seconds since the run began. An operation's `place` is its index in `History.operations`.
 """
 
 from __future__ import annotations
@@ -19,38 +19,39 @@ from splitbrain.harness.store import MarkRecord, TestRecord
 Floats = NDArray[np.float64]
 
 ROWS_MAX = 120
-"""More clients than this share a row per node in the timeline."""
+"""With more clients than this, the timeline has one row per node."""
 BINS_MAX = 240
 BIN_OPERATIONS_MIN = 20
-"""On average: rates of fewer are noise."""
+"""The minimum average number of operations per bin. Rates over fewer operations are noise."""
 OBSERVERS_MAX = 12
-"""In a cluster larger than this, membership is one row per node: the worst that anybody saw of it."""
+"""In a cluster larger than this, each node gets one membership row, with the worst status that was
+observed."""
 STATUSES = ("alive", "suspect", "failed", "left", "unknown")
 _WORST = ("alive", "left", "suspect", "failed")
 
 
 @dataclass(frozen=True, slots=True)
 class Operations:
-    """Clients' operations as the browser wants them; all columns of one length, in order of invocation."""
+    """The client operations as columns of equal length for the browser, in order of invocation."""
 
     start: Floats
     end: Floats
-    """Of an operation that nothing completed: the end of the run."""
+    """Each completion time. An operation without a completion ends with the run."""
     outcome: NDArray[np.uint8]
     f: NDArray[np.uint8]
     process: NDArray[np.int32]
     row: NDArray[np.uint16]
     fs: list[str]
     rows: list[str]
-    """Each row's node; rows of one node stand together. Empty names where the history has no nodes."""
+    """Each row's node, or "" if the history names none. The rows of one node are adjacent."""
     text: list[str]
     hints: dict[int, str]
-    """What there is to say of those that are not ok."""
+    """The outcome and error of each operation that is not ok, by index."""
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """One stretch of damage."""
+    """An interval during which one fault was active."""
 
     mark: int
     """Index into the test's marks."""
@@ -61,8 +62,10 @@ class Fault:
 
 @dataclass(frozen=True, slots=True)
 class Rates:
-    """Completions per second in the bins between `edges`; and quantiles of the latency (seconds) of the ok
-    ones, NaN where there were none."""
+    """Completion rates and latency quantiles for the time bins between `edges`.
+
+    Rates are per second. Quantiles are in seconds, cover only `ok` operations, and are NaN for an empty bin.
+    """
 
     edges: Floats
     ok: Floats
@@ -73,19 +76,19 @@ class Rates:
 
 @dataclass(frozen=True, slots=True)
 class Latencies:
-    """One function's figures for the table."""
+    """One function's row in the table of outcomes and latencies."""
 
     f: str
     ok: int
     fail: int
     info: int
     quantiles: list[str]
-    """Of the ok ones, in words: p50, p95, p99, max."""
+    """The formatted p50, p95, p99 and maximum latency of the `ok` operations."""
 
 
 @dataclass(frozen=True, slots=True)
 class Band:
-    """For how long an observer held one opinion of a target."""
+    """An interval during which an observer reported the same status for a target."""
 
     observer: str
     target: str
@@ -95,7 +98,7 @@ class Band:
 
 
 def seconds(history: History) -> float:
-    """From the beginning of the run to the last event."""
+    """Return the time of the history's last event, in seconds."""
     return float(history.time[-1]) / 1e9 if len(history) else 0.0
 
 
@@ -131,7 +134,7 @@ def operations(history: History, test: TestRecord | None, nodes: Sequence[str]) 
 def _rows(
     history: History, test: TestRecord | None, nodes: Sequence[str]
 ) -> tuple[NDArray[np.uint16], list[str]]:
-    """A row for each client thread, or for each node if there are too many threads."""
+    """Return each operation's row, and each row's node. Rows are per thread, or per node above ROWS_MAX."""
     columns = history.operations
     order = {node: place for place, node in enumerate(nodes)}
     place = np.array([order.get(history.ops[i].node or "", len(order)) for i in columns.invoke.tolist()], int)
@@ -148,8 +151,10 @@ def _rows(
 
 
 def faults(history: History, marks: Sequence[MarkRecord], nodes: Sequence[str]) -> list[Fault]:
-    """Each stretch from when a `start` did what it did to the completion of the next `stop` or `start` of the
-    same mark, or to the end of the run."""
+    """Return the intervals of all faults, sorted by start.
+
+    A fault lasts from when it took effect until its mark's next `stop` or `start` completes, or the run ends.
+    """
     found: list[Fault] = []
     for number, mark in enumerate(marks):
         since: tuple[float, str] | None = None
@@ -168,7 +173,7 @@ def faults(history: History, marks: Sequence[MarkRecord], nodes: Sequence[str]) 
 
 
 Offsets = Mapping[str, tuple[list[float], list[float]]]
-"""By node: when its wall clock was read, and by how many seconds it was off; NaN where it did not tell."""
+"""For each node, the times at which its wall clock was read, and its offsets in seconds (NaN if unknown)."""
 
 
 def offsets(history: History) -> Offsets:
@@ -188,7 +193,7 @@ def rates(history: History) -> Rates:
     total = max(seconds(history), 1e-6)
     width = _nice(total / min(max(len(columns) / BIN_OPERATIONS_MIN, 10), BINS_MAX))
     count = max(1, round(total / width))
-    edges = np.append(np.arange(count, dtype=np.float64) * width, total)  # the last one takes what is left
+    edges = np.append(np.arange(count, dtype=np.float64) * width, total)  # the last bin takes the remainder
     done = columns.complete >= 0
     bins = np.minimum(history.time[columns.complete[done]] / 1e9 / width, count - 1).astype(np.int64)
     outcome = columns.outcome[done]
@@ -209,7 +214,7 @@ def rates(history: History) -> Rates:
 
 
 def latencies(history: History) -> list[Latencies]:
-    """A row per function, and one of all together if there are several."""
+    """Return a table row for each function, plus a total row if there are several functions."""
     columns = history.operations
     latency = (history.time[columns.complete] - history.time[columns.invoke]) / 1e9
     groups = [(f, columns.f == code) for code, f in enumerate(history.fs) if (columns.f == code).any()]
@@ -227,11 +232,10 @@ def latencies(history: History) -> list[Latencies]:
 
 
 def membership(history: History, nodes: Sequence[str]) -> list[Band]:
-    """What each observer held of each target, from its samples (`members` operations).
+    """Return the intervals of each observer's view of each member, from the `members` operations.
 
-    An opinion lasts until the observer's next sample; from a sample that failed to the next one nothing is
-    known. In a cluster of more than OBSERVERS_MAX nodes: per target the worst that anybody held, with
-    observer "anybody".
+    A status lasts until the observer's next sample. After a failed sample, it is unknown until the next one.
+    In a cluster of more than OBSERVERS_MAX nodes, only each member's worst status is returned.
     """
     if "members" not in history.fs:
         return []
@@ -262,8 +266,7 @@ NOWHERE = "nowhere"
 
 
 def answers(history: History) -> list[Band]:
-    """From which datacenter each node's clients were answered (`nearest`), until they were answered
-    from another one."""
+    """Return the intervals during which each node's `nearest` queries were served by one datacenter."""
     bands: dict[tuple[str, str], Band] = {}
     found: list[Band] = []
     for asked, answered in history.pairs():
@@ -282,7 +285,8 @@ def answers(history: History) -> list[Band]:
 
 
 def _worst(bands: list[Band]) -> list[Band]:
-    """Per target one row: at each moment the worst status that another node held of it."""
+    """Merge the observers' bands into one row per target, with the worst status that any other node
+    reported."""
     changes: dict[str, dict[float, list[tuple[str, int]]]] = {}
     for band in bands:
         if band.observer != band.target and band.status in _WORST:
@@ -307,6 +311,6 @@ def _worst(bands: list[Band]) -> list[Band]:
 
 
 def _nice(least: float) -> float:
-    """The smallest of 1, 2, 5 times a power of ten that is at least this."""
+    """Round up to 1, 2 or 5 times a power of ten."""
     power = 10.0 ** np.floor(np.log10(least))
     return float(next(step * power for step in (1, 2, 5, 10) if step * power >= least * 0.999999))

@@ -1,7 +1,7 @@
-"""The faults behind a small picture of operations.
+"""Lays out the shaded bands that show faults behind a diagram of operations.
 
-Its axis keeps the order of all events and not their distances, so a fault begins half way between the two
-events that it began between.
+The diagram's axis keeps the order of events, but is not to scale. So each edge of a band is placed halfway
+between the events before and after it.
 """
 
 from __future__ import annotations
@@ -16,18 +16,18 @@ from splitbrain.harness.store import MarkRecord
 
 @dataclass(frozen=True, slots=True)
 class Lasting:
-    """A fault, as all pictures of a run have it."""
+    """A fault's interval, colour and label, shared by all diagrams of a run."""
 
     begin_ns: int
     end_ns: int
     colour: str
     text: str
-    """"partition: n1 n2 | n3 n4 n5"."""
+    """The label, such as "partition: n1 n2 | n3 n4 n5"."""
 
 
 @dataclass(frozen=True, slots=True)
 class Shade:
-    """What lies behind the operations."""
+    """The band of one fault in a diagram. Its position and width are in pixels."""
 
     x: float
     width: float
@@ -48,7 +48,7 @@ def lasting(faults: Iterable[Fault], marks: Sequence[MarkRecord]) -> list[Lastin
 
 
 def shades(events: Iterable[tuple[int, float]], width: float, faults: Iterable[Lasting]) -> list[Shade]:
-    """Those that lasted while anything of this happened. `events`: when each was, and its x."""
+    """Return the bands of the faults that overlap the diagram. `events` has the time and x of each event."""
     ordered = sorted(events)
     times = [time for time, _ in ordered]
 

@@ -1,4 +1,4 @@
-"""A run in words: its outcome, its operations and its faults, as people say them."""
+"""Formats a run's outcome, operations and faults as text for the report and the terminal."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from splitbrain.harness.store import Outcome, Results
 from splitbrain.harness.verdict import Verdict
 
 Tone = Literal["good", "bad", "doubt", "kept"]
-"""kept: all that was promised was kept, and there is more to say."""
+"""The style of a headline. "kept" means that the promise held, but an allowed anomaly was seen."""
 
 _HEADLINES: Mapping[Outcome, tuple[str, Tone]] = {
     "valid": ("Valid", "good"),
@@ -27,7 +27,8 @@ _HEADLINES: Mapping[Outcome, tuple[str, Tone]] = {
     "setup failed": ("The run could not start", "doubt"),
 }
 _ALLOWED = {"linearizable": "Stale reads, as allowed"}
-"""What an allowing verdict of a checker is called, where its promise has no better name."""
+"""The headline for a checker's `allowed` verdict. It overrides the one made from the promised model's
+name."""
 _BROKEN_PROMISES = {
     "linearizable": "Not linearizable",
     "linearizable Stale read": "Stale reads",
@@ -49,8 +50,7 @@ _BROKEN_PROMISES = {
     "locks": "Locks are not exclusive",
     "transactions": "Transactions are not isolated as promised",
 }
-"""What an invalid verdict of a checker is called, and with the kind of its first evidence, where there is a
-better name than the general one."""
+"""The headlines of invalid verdicts. A key is a checker's name, optionally with its first evidence's kind."""
 
 FIGURES_MAX = 40
 _OUTCOMES = ("", "ok", "fail", "info", "open")
@@ -58,8 +58,7 @@ _NOT_JUDGED = "The run ended before it was judged. The history up to then is sho
 
 
 def headline(results: Results | None) -> tuple[str, Tone, str]:
-    """The outcome in a few words, how to take it, and a sentence that says why; the evidence, which follows,
-    is not told twice."""
+    """Return the report's headline, its tone, and a sentence of explanation that omits the evidence."""
     if results is None:
         return "Unfinished", "doubt", _NOT_JUDGED
     words, tone = _HEADLINES[results.outcome]
@@ -72,13 +71,13 @@ def headline(results: Results | None) -> tuple[str, Tone, str]:
     why = brief(results.summary, results.verdicts)
     for verdict in results.verdicts:
         why = why.removeprefix(f"{verdict.checker}: ")
-        if why == f"{verdict.checker}.":  # it had said nothing but the evidence
+        if why == f"{verdict.checker}.":  # the summary consisted only of the evidence
             why = "the evidence is below."
     return words, tone, why[:1].upper() + why[1:]
 
 
 def _broken(verdict: Verdict) -> str | None:
-    """What was broken, if that has a name."""
+    """Return the specific headline for a violated promise, or None if the checker has none."""
     kind = str(verdict.evidence[0].details.get("kind")) if verdict.evidence else ""
     return _BROKEN_PROMISES.get(f"{verdict.checker} {kind}", _BROKEN_PROMISES.get(verdict.checker))
 
@@ -92,7 +91,7 @@ def _allowed(verdict: Verdict) -> str:
 
 
 def brief(summary: str, verdicts: Iterable[Verdict]) -> str:
-    """A summary without the evidence that it cites and its bounds, for where these are told anyway."""
+    """Remove the quoted evidence and the bounds from a summary, for places that show them separately."""
     for verdict in verdicts:
         for one in verdict.evidence[:1]:
             summary = re.sub(f": {re.escape(one.summary)}(; bounds: .*)?", ".", summary)
@@ -100,13 +99,13 @@ def brief(summary: str, verdicts: Iterable[Verdict]) -> str:
 
 
 def model_text(name: str) -> str:
-    """A consistency model's name in a sentence: "snapshot isolation"."""
+    """Format a consistency model's name for use in a sentence: "snapshot isolation"."""
     return name.replace("-", " ")
 
 
 def models_texts(results: Results | None) -> Iterator[str]:
-    """For each promise that names a consistency model: whether it was kept, and what became of stronger
-    ones."""
+    """Yield a paragraph for each promised consistency model that held, and which stronger models also
+    held."""
     for verdict in results.verdicts if results is not None else ():
         models = verdict.models
         if models is None or verdict.valid not in ("valid", "allowed"):
@@ -117,7 +116,7 @@ def models_texts(results: Results | None) -> Iterator[str]:
 
 
 def value_text(value: Any, limit: int = 48) -> str:
-    """A value as the client sees it, at most about `limit` characters long; says what it leaves out."""
+    """Format a value in about `limit` characters at most. A truncated value shows its full length."""
     if value is None:
         return "nothing"
     if isinstance(value, int) and not isinstance(value, bool):
@@ -132,8 +131,10 @@ def value_text(value: Any, limit: int = 48) -> str:
 
 
 def figures(details: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """A checker's details as names and values, what is nested under the names on its way; at most
-    FIGURES_MAX, and then how many are left out."""
+    """Flatten a verdict's details into (name, text) pairs. Nested keys are joined into one name.
+
+    After FIGURES_MAX pairs, a last pair says how many are omitted.
+    """
     found = list(_flat("", details))
     left_out = len(found) - FIGURES_MAX
     return found if left_out <= 0 else [*found[:FIGURES_MAX], ("and", f"{left_out:,} more in verdicts.json")]
@@ -157,7 +158,7 @@ def _figure(value: Any) -> str:
 
 
 def _grouped(value: dict[str, str], limit: int) -> str:
-    """A mapping to a few words, from the words' side: "alive: n1 n2 n3, failed: n4"."""
+    """Format a mapping with its keys grouped by value: "alive: n1 n2 n3, failed: n4"."""
     groups: defaultdict[str, list[str]] = defaultdict(list)
     for name, status in value.items():
         groups[status].append(name)
@@ -168,7 +169,7 @@ def _grouped(value: dict[str, str], limit: int) -> str:
 
 
 def operation_text(invoke: Op, complete: Op | None, outcome: int) -> str:
-    """What a client did, without who and when: "read 4", "write 7", "cas 3 → 4", "r x [1 2], append y 3"."""
+    """Format an operation without its process and time: "read 4", "cas 3 → 4", "r x [1 2], append y 3"."""
     f, argument = invoke.f, invoke.value
     result = complete.value if complete is not None and outcome == OK else None
     if (said := _transaction_text(argument if result is None else result, outcome == OK)) is not None:
@@ -183,7 +184,7 @@ def operation_text(invoke: Op, complete: Op | None, outcome: int) -> str:
 
 
 def _transaction_text(value: Any, known: bool) -> str | None:
-    """None if the value is no list of micro-operations. `known`: what they read is."""
+    """Format a list of micro-operations; None for any other value. `known` means that the reads completed."""
     if not isinstance(value, list) or not value:
         return None
     parts = []
@@ -201,12 +202,12 @@ def _transaction_text(value: Any, known: bool) -> str | None:
 
 
 def outcome_text(outcome: int) -> str:
-    """ "ok", "fail", "info", or "open" of an operation that nothing completed."""
+    """Return the name of an outcome code: "ok", "fail", "info", or "open" if there was no completion."""
     return _OUTCOMES[outcome]
 
 
 def outcome_hint(outcome: int, error: str | None) -> str:
-    """What there is to say of an operation that is not ok."""
+    """Format the outcome and error of an operation that is not ok. Return "" for one that is."""
     if outcome == OK:
         return ""
     if outcome == OPEN:
@@ -215,7 +216,7 @@ def outcome_hint(outcome: int, error: str | None) -> str:
 
 
 def duration_text(seconds: float) -> str:
-    """With three significant digits and the unit that fits."""
+    """Format a duration with three significant digits and a suitable unit."""
     if not seconds:
         return "0 s"
     if seconds >= 120:
@@ -229,7 +230,7 @@ def duration_text(seconds: float) -> str:
 
 
 def moment_text(iso: str) -> str:
-    """A local time with its offset, to the second; as it is if it is none."""
+    """Format an ISO timestamp to the second, with its UTC offset. Return any other text unchanged."""
     try:
         return datetime.fromisoformat(iso).isoformat(sep=" ", timespec="seconds")
     except ValueError:
@@ -237,20 +238,21 @@ def moment_text(iso: str) -> str:
 
 
 def size_text(size: int) -> str:
-    """Bytes, with the unit that fits."""
+    """Format a size as bytes, KiB or MiB."""
     if size < 1024:
         return f"{size} bytes"
     return f"{size / 1024:,.1f} KiB" if size < 1024**2 else f"{size / 1024**2:,.1f} MiB"
 
 
 def faults_of(results: Results | None) -> list[dict[str, Any]]:
-    """The faults as the checker `faults` tells them, one by one."""
+    """Return the per-fault statistics that the `faults` checker recorded."""
     verdicts = results.verdicts if results is not None else ()
     return next((one.details.get("faults", []) for one in verdicts if one.checker == "faults"), [])
 
 
 def fault_line(fault: Mapping[str, Any]) -> str:
-    """One of them in a line: "partition of the leader for 4.0 s: majority 165 of 192 operations ok, ..."."""
+    """Summarize a fault in one line: its name, its length, each side's successful operations, and the
+    leaders."""
     sides = ", ".join(
         f"{side['side']} ({_names(side['nodes'])}) {side['ok']:,} of {side['begun']:,} ok"
         + (f" ({_names(side['down'])} down meanwhile)" if "down" in side else "")
@@ -261,14 +263,14 @@ def fault_line(fault: Mapping[str, Any]) -> str:
 
 
 def fault_name(fault: Mapping[str, Any]) -> str:
-    """Its kind, and whom it was to hit: "partition, leader"."""
+    """Return the fault's kind and target, such as "partition leader"."""
     if "clocks" in fault:
         return f"{fault['fault']} ({fault_text((), fault)})"
     return f"{fault['fault']} {fault['target']}" if "target" in fault else str(fault["fault"])
 
 
 def leaders_text(leaders: Sequence[tuple[float, str | None]]) -> str:
-    """Who led while a fault lasted: "n3 led, n1 after 1.3 s"; "" if nothing is known."""
+    """Format the leaders during a fault: "n3 led, n1 after 1.3 s". Return "" if they are unknown."""
     if not leaders:
         return ""
     (_, first), *later = leaders
@@ -278,8 +280,8 @@ def leaders_text(leaders: Sequence[tuple[float, str | None]]) -> str:
 
 
 def fault_text(nodes: Sequence[str], value: Any) -> str:
-    """What a fault did, from the value of its completion (`nemesis` has the forms): who was cut from whom,
-    what goes another way, or who was hit."""
+    """Describe a fault from its completion's value: the cut or shaped links, skewed clocks, or affected
+    nodes."""
     if isinstance(value, dict):
         links = value.get("cut")
         if isinstance(links, list) and all(isinstance(link, list) and len(link) == 2 for link in links):
@@ -298,7 +300,7 @@ def fault_text(nodes: Sequence[str], value: Any) -> str:
 
 
 def _shape_text(shape: Mapping[str, Any]) -> str:
-    """How packets go: "5% lost, 10% late by up to 300 ms, 100 ms slower"; and what happens to streams."""
+    """Describe how links are shaped: "5% lost, 10% late by up to 300 ms, 100 ms slower"."""
     chances = ("lost", "twice", "late", "corrupted")
     parts = [f"{100 * shape[name]:g}% {name}" for name in chances if shape.get(name)]
     if "delay_ms_max" in shape and shape.get("late"):
@@ -327,7 +329,7 @@ def _links_text(nodes: Sequence[str], links: Sequence[Sequence[str]]) -> str:
 
 
 def _clock_text(clock: Mapping[str, Any]) -> str:
-    """What is wrong with it: "+3 s, 0.9 times as fast", "drifts by +0.05 s a second"."""
+    """Describe a clock's skew: "+3 s, 0.9 times as fast", "drifts by +0.05 s a second"."""
     parts = [f"{clock['offset']:+g} s"] * bool(clock["offset"])
     if clock.get("drift"):
         parts.append(f"drifts by {clock['drift']:+g} s a second")
@@ -339,8 +341,11 @@ def _clock_text(clock: Mapping[str, Any]) -> str:
 
 
 def cut_text(nodes: Sequence[str], links: Sequence[tuple[str, str]]) -> str:
-    """Directed links that drop everything: "n1 n2 | n3 n4 n5" where whole groups are apart, "n1 ↛ n3" where
-    few links are cut, else their number."""
+    """Describe the directed links that a partition cuts.
+
+    Separate groups give "n1 n2 | n3 n4 n5", and a few links give "n1 ↛ n3". Otherwise the text lists the
+    remaining links, or only counts the cut ones.
+    """
     cut = set(links)
     if not cut:
         return "nothing cut"
@@ -373,7 +378,8 @@ def _peers(node: str, everybody: Iterable[str], cut: set[tuple[str, str]]) -> li
 
 
 def _groups(everybody: list[str], cut: set[tuple[str, str]]) -> dict[str, str]:
-    """For each node the first of those that it is connected with by links whole in both directions."""
+    """Map each node to the first node of its connected component, using links that work in both
+    directions."""
     found: dict[str, str] = {}
     for first in everybody:
         reached = [] if first in found else [first]
