@@ -1,6 +1,6 @@
-"""A cluster of real processes on loopback addresses, for the benchmarks.
+"""A cluster of real server processes on loopback addresses, for the benchmarks.
 
-They are proconsul's, or those of a real Consul, which takes the same configuration.
+The servers run proconsul, or a real Consul, which accepts the same configuration.
 """
 
 from __future__ import annotations
@@ -23,11 +23,12 @@ PROCONSUL = f"{sys.executable} -m splitbrain.impl"
 
 
 class LocalCluster:
-    """`with LocalCluster(5) as cluster:` all servers, ready. Everything is gone afterwards."""
+    """A cluster of servers as a context manager. Entering waits until all serve; leaving deletes
+    everything."""
 
     def __init__(self, servers: int, command: str = PROCONSUL) -> None:
         self._command = shlex.split(command)
-        # Another net each time: there may be another benchmark on this machine.
+        # Pick a random subnet, because another benchmark may be running on this machine.
         net = f"127.{secrets.randbelow(239) + 16}.{secrets.randbelow(256)}"
         self.addresses = [f"{net}.{number}" for number in range(1, servers + 1)]
         self._directory = tempfile.TemporaryDirectory(prefix="splitbrain-benchmark-")
@@ -50,7 +51,7 @@ class LocalCluster:
         self._directory.cleanup()
 
     def start(self, address: str) -> None:
-        """Start the server, over its data if it has any."""
+        """Start the server, reusing its data directory if it has one."""
         directory = Path(self._directory.name) / address
         directory.mkdir(exist_ok=True)
         config = directory / "config.json"
@@ -76,18 +77,18 @@ class LocalCluster:
             )
 
     def kill(self, address: str) -> None:
-        """SIGKILL."""
+        """Kill the server with SIGKILL, if it is running."""
         process = self._processes.pop(address, None)
         if process is not None:
             process.kill()
             process.wait()
 
     def pid(self, address: str) -> int:
-        """Of the running server."""
+        """Return the process ID of a running server."""
         return self._processes[address].pid
 
     def cpu_seconds(self) -> float:
-        """Processor time of all servers so far."""
+        """Return the total CPU time of all running servers."""
         ticks = 0
         for process in self._processes.values():
             fields = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
@@ -95,12 +96,12 @@ class LocalCluster:
         return ticks / os.sysconf("SC_CLK_TCK")
 
     def leader(self, address: str) -> str:
-        """The leader's address as that server knows it; "" if it knows none or does not answer."""
+        """Return the leader's address according to one server, or "" if it knows none or does not respond."""
         status, body = request(address, "GET", "/v1/status/leader")
         return json.loads(body).rpartition(":")[0] if status == 200 else ""
 
     def await_ready(self, address: str) -> None:
-        """Until the server answers a consistent read."""
+        """Wait until the server serves a consistent read."""
         await_true(
             lambda: request(address, "GET", "/v1/kv/ready?consistent")[0] in (200, 404), f"{address} to serve"
         )
@@ -109,7 +110,7 @@ class LocalCluster:
 def request(
     address: str, method: str, path: str, body: bytes = b"", timeout: float = 1.0
 ) -> tuple[int, bytes]:
-    """One request on a connection of its own; status 0 if there is no answer within the time."""
+    """Send one HTTP request on a new connection. Return its status and body; the status is 0 on failure."""
     connection = http.client.HTTPConnection(address, HTTP_PORT, timeout=timeout)
     try:
         connection.request(method, path, body)
@@ -122,7 +123,7 @@ def request(
 
 
 def await_true(condition: Callable[[], bool], what: str, seconds: float = READY_SECONDS) -> None:
-    """Poll; SystemExit if it does not come true."""
+    """Poll until the condition holds. Raises SystemExit after `seconds`."""
     deadline = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > deadline:

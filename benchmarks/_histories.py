@@ -1,12 +1,16 @@
-"""Histories of registers under many clients, from a seed, as large as one likes.
+"""Generates seeded register histories of any size, with many concurrent clients.
 
-N clients, each with one operation at a time; think time and latency are both exponential with a mean of 1 ms,
-so that about N/2 operations are open at once; each operation takes effect at one moment of its interval, all
-of them alike likely. Half are reads, a share `cas` are compare-and-sets (of the value that the register held
-when they began; they fail if it is another by then), the rest writes. Values are unique, or from a few. With
-crash rate p an operation crashes: its client waits 5 ms and goes on as a new process; of crashed writes and
-cas, half never take effect, 40 % do in time, 10 % late. In a bad history one read, halfway, gets the newest
-value that was certainly overwritten before it began.
+Each of N clients has one operation in flight at a time. Think time and latency are both exponential with a
+mean of 1 ms, so about N/2 operations are open at once. Each operation takes effect at a uniformly random
+point in its interval.
+
+Half of the operations are reads, a fraction `cas` are compare-and-sets, and the rest are writes. A
+compare-and-set expects the value that the register held at its invocation, and fails if that has changed.
+Values are unique, or drawn from a small set.
+
+An operation crashes with probability `crash_rate`: its client waits 5 ms and continues as a new process. Of
+crashed writes and compare-and-sets, 50% never take effect, 40% do so in time, and 10% late. In a bad history,
+one read near the middle returns the newest value that was definitely overwritten before it began.
 """
 
 from __future__ import annotations
@@ -34,7 +38,7 @@ Bools = NDArray[np.bool_]
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """What a history is like."""
+    """The parameters of a generated history."""
 
     operations: int
     clients: int = 10
@@ -42,7 +46,7 @@ class Kind:
     crash_rate: float = 0.0
     cas: float = 0.0
     values: int = 0
-    """So many different ones; 0: all are."""
+    """The number of distinct values. With 0, every value is unique."""
     bad: bool = False
     seed: int = 7
 
@@ -55,7 +59,7 @@ class Kind:
 
 @dataclass(frozen=True, slots=True)
 class Operations:
-    """A history as its operations, columns of one length."""
+    """The operations of a generated history, as columns of equal length."""
 
     f: NDArray[np.int8]
     key: Ints
@@ -65,12 +69,12 @@ class Operations:
     crashed: Bools
     failed: Bools
     observed: Ints
-    """What a read saw or a cas expected; NOTHING: the initial value."""
+    """The value that a read returned or a cas expected. NOTHING stands for the initial value."""
     written: Ints
 
 
 def generate(kind: Kind) -> Operations:
-    """About as many operations as `kind` says."""
+    """Generate about `kind.operations` operations."""
     random = np.random.default_rng(kind.seed)
     shape = (kind.clients, max(kind.operations // kind.clients, 1))
     latency = random.exponential(1e6, shape)
@@ -102,8 +106,10 @@ def generate(kind: Kind) -> Operations:
 def _happen(
     moments: Ints, f: NDArray[np.int8], key: Ints, written: Ints, never: Bools, keys: int
 ) -> tuple[Ints, Bools]:
-    """What each operation observes, and which cas fail. A moment below the number of operations is that one's
-    beginning, others are when they take effect."""
+    """Apply the operations to the registers. Return each one's observed value, and which cas failed.
+
+    With n operations, the moment i is the invocation of operation i, and n + i is its linearization point.
+    """
     count = len(f)
     holds = np.full(keys, NOTHING, np.int64)
     observed = np.full(count, NOTHING, np.int64)
@@ -127,9 +133,9 @@ def _happen(
 def _make_stale(
     f: NDArray[np.int8], key: Ints, begin: Floats, end: Floats, undone: Bools, observed: Ints, written: Ints
 ) -> None:
-    """Give the read nearest to the middle the newest value that was certainly overwritten before it began.
+    """Make the read nearest to the middle return the newest value that was overwritten before it began.
 
-    With few operations a key, not every read has one.
+    If a key has few operations, not every read has such a value. Raises ValueError if none has.
     """
     reads = np.flatnonzero((f == READ) & ~undone)
     for stale in reads[np.argsort(np.abs(begin[reads] - np.median(begin)), kind="stable")]:
@@ -147,7 +153,7 @@ def _make_stale(
 
 
 def history(operations: Operations) -> History:
-    """The history, as the harness would have recorded it."""
+    """Convert the operations to a history, as the harness would have recorded it."""
     count = len(operations.f)
     times = np.concatenate([operations.begin, operations.end])
     order = np.argsort(times, kind="stable")
@@ -177,7 +183,7 @@ def history(operations: Operations) -> History:
 
 
 class _Rows(Sequence[Op]):
-    """The events as rows, made when they are asked for."""
+    """A lazy view of the columns as a sequence of `Op` events."""
 
     def __init__(self, columns: Columns, values: Values) -> None:
         self._columns = columns

@@ -1,11 +1,11 @@
-"""What an idle agent costs on a real machine, and how fast a pool of them forms and misses a member.
+"""Measure the cost of an idle agent, and how fast a gossip pool forms and detects a dead member.
 
     python benchmarks/agents.py [--agents=100] [--seconds=30] [--kinds=proconsul,serf]
 
-proconsul, and Serf beside it (`serf` on PATH). All agents are processes on loopback addresses, started at
-once: proconsul's are three servers and client agents, Serf's are all alike. Their own lists of members tell
-when they know each other. Traffic is that of the loopback interface, with Raft's: nothing else should talk
-there.
+Compares proconsul with Serf (`serf` on PATH). All agents are processes on loopback addresses, started at
+once. proconsul has three servers, and the rest are client agents; Serf's agents are all alike. Convergence is
+read from the agents' own member lists. Traffic is measured on the loopback interface and includes Raft's, so
+nothing else should use that interface.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ WAIT_SECONDS = 180.0
 
 
 def proconsul(address: str, addresses: list[str], home: Path) -> list[str]:
-    """The command of one agent."""
+    """Write a proconsul agent's configuration, and return its command line."""
     servers = addresses[:SERVERS]
     config: dict[str, Any] = {
         "node_name": address,
@@ -51,20 +51,20 @@ def proconsul(address: str, addresses: list[str], home: Path) -> list[str]:
 
 
 def known_to_proconsul(address: str) -> int:
-    """How many members the agent holds to be alive."""
+    """Return the number of members that the proconsul agent considers alive."""
     status, body = request(address, "GET", "/v1/agent/members")
     return sum(member["Status"] == 1 for member in json.loads(body)) if status == 200 else 0
 
 
 def serf(address: str, addresses: list[str], home: Path) -> list[str]:
-    """The command of one agent."""
+    """Return the command line of a Serf agent."""
     joins = [f"-retry-join={other}" for other in addresses[:SERVERS] if other != address]
     rpc = f"-rpc-addr={address}:{RPC_PORT}"
     return ["serf", "agent", f"-node={address}", f"-bind={address}", rpc, "-retry-interval=1s", *joins]
 
 
 def known_to_serf(address: str) -> int:
-    """How many members the agent holds to be alive, by its RPC protocol."""
+    """Return the number of members that the Serf agent considers alive, queried over its RPC protocol."""
     try:
         with socket.create_connection((address, RPC_PORT), 1.0) as connection:
             for message in (
@@ -93,7 +93,7 @@ KINDS: dict[str, tuple[Command, Known]] = {
 
 
 def measure(kind: str, agents: int, seconds: float) -> Iterator[tuple[str, str]]:
-    """Each figure, as soon as it is there."""
+    """Yield each metric's name and formatted value as soon as it is measured."""
     command, known = KINDS[kind]
     net = f"127.{secrets.randbelow(239) + 16}.{secrets.randbelow(256)}"
     addresses = [f"{net}.{number}" for number in range(1, agents + 1)]
@@ -114,7 +114,7 @@ def measure(kind: str, agents: int, seconds: float) -> Iterator[tuple[str, str]]
             start(address)
         yield "all know all after", f"{converge(addresses, known, agents) - began:.1f} s"
 
-        time.sleep(seconds / 3)  # what joining has left to say
+        time.sleep(seconds / 3)  # let the gossip about the joins die down
         bytes_before, cpu_before = loopback_bytes(), cpu_seconds(processes)
         time.sleep(seconds)
         cpu = {address: after - cpu_before[address] for address, after in cpu_seconds(processes).items()}
@@ -138,7 +138,7 @@ def measure(kind: str, agents: int, seconds: float) -> Iterator[tuple[str, str]]
 
 
 def converge(addresses: list[str], known: Known, members: int) -> float:
-    """When the last agent came to know exactly so many members."""
+    """Wait until every agent sees exactly `members` live members, and return the monotonic time."""
     waiting = list(addresses)
     deadline = time.monotonic() + WAIT_SECONDS
     while waiting:
@@ -155,7 +155,7 @@ def end(process: subprocess.Popen[bytes]) -> None:
 
 
 def cpu_seconds(processes: dict[str, subprocess.Popen[bytes]]) -> dict[str, float]:
-    """Processor time of each so far."""
+    """Return each process's CPU time so far."""
     ticks = os.sysconf("SC_CLK_TCK")
     stats = {
         address: Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
@@ -165,13 +165,13 @@ def cpu_seconds(processes: dict[str, subprocess.Popen[bytes]]) -> dict[str, floa
 
 
 def memory(process: subprocess.Popen[bytes]) -> int:
-    """Bytes that the process has to itself, with its part of what it shares."""
+    """Return the process's proportional set size (PSS) in bytes."""
     rollup = Path(f"/proc/{process.pid}/smaps_rollup").read_text()
     return next(int(line.split()[1]) for line in rollup.splitlines() if line.startswith("Pss:")) * 1024
 
 
 def loopback_bytes() -> int:
-    """Sent on the loopback interface so far."""
+    """Return the number of bytes sent on the loopback interface so far."""
     lines = Path("/proc/net/dev").read_text().splitlines()
     return next(int(line.split()[9]) for line in lines if line.strip().startswith("lo:"))
 

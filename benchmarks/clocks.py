@@ -1,19 +1,19 @@
-"""How exact clock faults are, and what they cost: the node that has them, and another one.
+"""Measure the accuracy of clock faults, and their cost on the affected node and on another node.
 
     python benchmarks/clocks.py [--seconds=2] [PROGRAM...]
 
-One small program for each language tells all the time what its wall clock shows, what its monotonic clock
-shows, which no fault touches, and how long it takes to look. It runs on two nodes of the `netns` world; the
-clock of one is set off. So the table has
+For each language, a small program keeps printing its wall clock, its monotonic clock (which no fault
+changes), and the time that reading the clock takes. It runs on two nodes of the `netns` world, and the first
+node's clock is skewed. The columns are:
 
-    set        how long it takes to set the clock, the program standing still for a part of that
-    jump       by how much it was off otherwise than by the 3600 s that it was to be
-    drift      likewise, of a drift by 0.1 s in each second
-    strobe     how many jumps of 100 s there were, of those that there were to be, one in 20 ms
-    look       how long it takes to look at the clock: before, while it is off, and when it is right again
-    other      the same node's figures while the first one's clock is off: its offset at most, and its look
+    set        the time to set the clock; the program is stopped for part of it
+    jump       the error of a jump by 3600 s
+    drift      the error of a drift of 0.1 s per second
+    strobe     the observed and the expected number of 100 s jumps, at one every 20 ms
+    look       the time to read the clock: before, during and after the fault
+    other      the second node's largest offset, and its time to read the clock, during the fault
 
-The best of many looks counts, since others may use the machine.
+The fastest of many reads counts, because the machine may have other load.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from splitbrain.harness.worlds.netns.cluster import Netns, NetnsCluster
 
 JUMP, DRIFT, STROBE, PERIOD = 3600.0, 0.1, 100.0, 0.02
 LOOKS = 1000
-"""In a row, for each line that a program says: the wall clock, the monotonic one, and the time of a look."""
+"""The number of consecutive clock reads that a program times for each line of output."""
 
 C = f"""
 #include <stdio.h>
@@ -103,11 +103,11 @@ SOURCES = {
     "java": ("Clock.java", JAVA, ["javac", "Clock.java"], ["java", "-cp", ".", "Clock"]),
     "python": ("clock.py", PYTHON, None, [sys.executable, "clock.py"]),
 }
-"""File, text, what compiles it, and what runs it, in a folder of its own."""
+"""For each program: its file name, source, compile command and run command."""
 
 
 class Look(NamedTuple):
-    """What a program has said at a time."""
+    """One line of a program's output: both clocks, and the mean time of a clock read."""
 
     wall_ns: int
     monotonic_ns: int
@@ -115,16 +115,16 @@ class Look(NamedTuple):
 
 
 class Watched:
-    """What the programs on two nodes say."""
+    """A reader of the clock samples that the programs on two nodes print."""
 
     def __init__(self, cluster: NetnsCluster, seconds: float) -> None:
         self._cluster = cluster
         self._seconds = seconds
         self._base_ns: dict[str, float] = {}
-        """Wall clock less monotonic clock, when both are right."""
+        """Each node's wall clock minus its monotonic clock, without a fault."""
 
     async def look(self) -> dict[str, list[Look]]:
-        """For a while."""
+        """Wait for the sampling period, and return each node's samples from it."""
         sizes = {node: self._cluster.log(node).stat().st_size for node in self._cluster.nodes}
         await asyncio.sleep(self._seconds)
         found = {}
@@ -139,7 +139,7 @@ class Watched:
         return found
 
     def offsets(self, node: str, looks: Sequence[Look]) -> list[float]:
-        """In seconds."""
+        """Return the wall clock's offset in each sample, in seconds."""
         return [(one.wall_ns - one.monotonic_ns - self._base_ns[node]) / 1e9 for one in looks]
 
 

@@ -1,18 +1,22 @@
-"""How long it takes to check that queues, stacks, sets and mutexes are linearizable.
+"""Measure the time to check linearizability of queues, stacks, sets and mutexes.
 
     python -m benchmarks.datatypes [--operations 10000 100000 1000000] [--types queue stack ...] [--search]
 
-Prints a table, one row a history: seconds for the whole check with its evidence (the best of three, without
-reading the history, and with the kernels loaded). With `--search`, also the seconds of the general search on
-the same history, up to a minute: it is what decides where no near-linear algorithm is known.
+Prints one row per history, with the seconds for the whole check including its evidence (the best of three,
+without reading the history or loading compiled code). `--search` adds the time of the general search on the
+same history, up to a minute. That search handles the models with no known near-linear algorithm.
 
-The histories are those of an object under N clients: think time and latency both exponential with a mean of
-1 ms, so that N/2 operations are open at once; a linearization point uniform in the operation's interval. With
-crash rate p an operation crashes: its client waits 5 ms and goes on as a new process; half of what crashed is
-never applied, 40 % in time, 10 % late. Queues and stacks: half puts, of unique elements. Sets: as many adds,
-removes and contains of n/10 elements; each tells what it changed. Mutexes: an acquire of a lock that is free,
-a release of one that is not. In a bad history, two dequeues (pops) of halfway have their elements exchanged,
-one contains is turned into its contrary, or every tenth release of the second half is an acquire.
+Each history has N clients. Think time and latency are both exponential with a mean of 1 ms, so N/2 operations
+are open at once. The linearization point is uniform in the operation's interval. An operation crashes with
+probability p: its client waits 5 ms and continues as a new process. Of crashed operations, 50% are never
+applied, 40% in time, and 10% late.
+
+- Queues and stacks: half of the operations insert a unique element. A bad history swaps the results of two
+  removals near the middle.
+- Sets: equal shares of add, remove and contains on n/10 elements. Each update reports whether it changed the
+  set. A bad history negates the result of one contains.
+- Mutexes: acquire a free lock, or release a held one. A bad history turns every tenth release of its second
+  half into an acquire.
 """
 
 from __future__ import annotations
@@ -36,19 +40,19 @@ SEARCH_SECONDS = 60.0
 
 
 class SearchedQueue(Queue):
-    """The same as a model of one's own: so it is searched."""
+    """A subclass of the queue model. As a custom model, it is checked by the general search."""
 
 
 class SearchedStack(Stack):
-    """The same for stacks."""
+    """A subclass of the stack model, checked by the general search."""
 
 
 class SearchedSet(Set):
-    """The same for sets."""
+    """A subclass of the set model, checked by the general search."""
 
 
 class SearchedMutex(Mutex):
-    """The same for mutexes."""
+    """A subclass of the mutex model, checked by the general search."""
 
 
 @dataclass(slots=True)
@@ -60,7 +64,7 @@ class Run:
     crashed: list[bool]
     applied: list[bool]
     chance: list[float]
-    """A random number for each."""
+    """A uniform random number for each operation."""
     f: list[str]
     argument: list[Any]
     result: list[Any]
@@ -69,7 +73,7 @@ class Run:
 def generate(
     type_: str, operations: int, *, clients: int, crash_rate: float, bad: bool, seed: int
 ) -> History:
-    """A history as above; about `operations` of them."""
+    """Generate a history of about `operations` operations, as the module's docstring describes."""
     random = np.random.default_rng(seed)
     shape = (clients, operations // clients)
     latency = random.exponential(1e6, shape)
@@ -151,13 +155,13 @@ TYPES: dict[str, Callable[[Run], None]] = {
 
 
 def _exchange(run: Run, stack: bool) -> None:
-    """Exchange what two takes got, so that it certainly is in the wrong order."""
+    """Swap the results of two removals, so that the history is definitely not linearizable."""
     takes = [i for i, f in enumerate(run.f) if f in ("dequeue", "pop") and not run.crashed[i]]
     takes = [i for i in takes if run.result[i] is not None and not run.crashed[run.result[i]]]
     for at in range(len(takes) // 2, len(takes)):
         for other in takes[at + 1 : at + 500]:
             one = takes[at]
-            # Of a queue, the first is the older one; of a stack, the second.
+            # A queue removes the older element first, and a stack removes it second.
             older, newer = (other, one) if stack else (one, other)
             older_put, newer_put = run.result[older], run.result[newer]
             if (
@@ -171,7 +175,7 @@ def _exchange(run: Run, stack: bool) -> None:
 
 
 def _turn_contains(run: Run) -> None:
-    """Turn one answer into its contrary, where nothing else happened to the element meanwhile."""
+    """Negate the result of one contains that overlaps no other operation on its element."""
     by_element: dict[int, list[int]] = {}
     for i, element in enumerate(run.argument):
         by_element.setdefault(element, []).append(i)
@@ -207,7 +211,7 @@ SPOILED: dict[str, Callable[[Run], None]] = {
 
 
 def seconds(model: str, history: History, bad: bool, times: int = 3) -> str:
-    """The best of so many checks; or what the verdict is, if not the right one."""
+    """Return the best time of `times` checks as text, or "unknown" if the checker gave up."""
     taken: list[float] = []
     for _ in range(times):
         began = time.perf_counter()

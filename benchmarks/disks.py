@@ -1,9 +1,10 @@
-"""What disks that can be harmed cost while nobody harms them.
+"""Measure the overhead of fault-injecting disks while no fault is active.
 
     python -m benchmarks.disks [--seconds=3] [--rounds=3]
 
-Prints a table, the best of the rounds each: files on this machine's own disk and on one that can be harmed,
-both seen from a node of the `netns` world; and writes per second of systems of three nodes, with 20 clients.
+Compares this machine's own disk with a fault-injecting one, in the `netns` world. The table has the best
+result of all rounds for file operations on a node, and for the writes per second of three-node clusters with
+20 clients.
 """
 
 from __future__ import annotations
@@ -62,7 +63,7 @@ async def files(disks: bool, seconds: float) -> dict[str, float]:
     with tempfile.TemporaryDirectory() as directory:
         cluster = await open_cluster(directory, disks)
         try:
-            await cluster.start("n1", ["sleep", "1000"], {})  # the disk is there from now on
+            await cluster.start("n1", ["sleep", "1000"], {})  # starting a process mounts the disk
             program = [sys.executable, "-S", "-c", FILES, str(seconds / 4)]
             found: dict[str, float] = json.loads((await cluster.run("n1", program, 60.0)).check().stdout)
             return found
@@ -71,7 +72,7 @@ async def files(disks: bool, seconds: float) -> dict[str, float]:
 
 
 async def writes(name: str, disks: bool, seconds: float) -> float:
-    """A second, of all clients together."""
+    """Return the system's writes per second, for all clients together."""
     system, options = registry.system(name), Options(NODES, servers=len(NODES))
     count = 0
 

@@ -1,10 +1,10 @@
-"""How long a cluster is without a leader: from SIGKILL of the leader to the next acknowledged write.
+"""Measure the time from SIGKILL of the leader to the next acknowledged write.
 
     python benchmarks/election.py [--servers=5] [--kills=10]
 
-Real processes on loopback, raft_multiplier 1. After each kill every remaining server is asked for the leader,
-and once one names another than the dead, a write is sent to it, every 10 ms until it is acknowledged. Each
-killed server is started again and has to serve before the next kill.
+The servers are real processes on loopback, with raft_multiplier 1. After each kill, the remaining servers are
+polled until one names a new leader. A write is then sent to that leader every 10 ms until it is acknowledged.
+The killed server is restarted, and must serve before the next kill.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def main() -> None:
 
 
 def kill_leader(cluster: LocalCluster) -> tuple[float, float]:
-    """Seconds until another leader is known, and until it has acknowledged a write."""
+    """Kill and restart the leader. Return the seconds until a new leader is known, and until it writes."""
     dead = cluster.leader(cluster.addresses[0])
     others = [address for address in cluster.addresses if address != dead]
     cluster.kill(dead)

@@ -1,19 +1,21 @@
-"""How long elle-py takes for transactions: reading them, and finding out whether they are what they promise.
+"""Measure the time that elle-py takes to read and check transactional histories.
 
     python -m benchmarks.elle [--transactions 10000,100000] [--seed 7] [--jar ELLE-CLI.jar]
 
-Prints a table, one row a history: workload, crash rate, whether one read is stale; seconds to read the file,
-to analyse it (the best of three), the peak of memory of a fresh process that does both once, and the verdict
-with the anomalies. With an elle-cli jar (and Java 21) the same files go through it, whole process, as EDN;
-without it that column says so. Loading the kernels is timed apart: from the cache on disk, or by compiling
-them if it is empty (`NUMBA_CACHE_DIR=$(mktemp -d)` makes it so).
+Prints one row per history: the workload, the crash rate, whether one read is stale, the seconds to read and
+to analyse the file (the best of three), the peak memory of a new process that does both, and the verdict with
+its anomalies. Given an elle-cli jar and Java 21, it also times that whole program on the same histories, as
+EDN. Loading the compiled code is timed separately. It comes from the disk cache, or is compiled if the cache
+is empty (`NUMBA_CACHE_DIR=$(mktemp -d)` forces that).
 
-The histories are strict serializable by construction: 20 clients, think time and latency both exponential
-with a mean of 1 ms, all of a transaction at one moment uniform in its interval. 10 keys are in use at a time,
-chosen with weights that double from one to the next; each is given up after 32 writes. A transaction has 1 to
-4 micro-operations, half of them reads. With crash rate p a transaction crashes: its client waits 5 ms and
-goes on as a new process; half of the crashed ones are never applied, 40 % in time, 10 % late. In a bad
-history one read, halfway, misses the newest write that was certainly over before its transaction began.
+The histories are strict serializable by construction. There are 20 clients, and think time and latency are
+both exponential with a mean of 1 ms. A transaction is applied atomically, at a uniformly random point in its
+interval. It has 1 to 4 micro-operations, half of them reads. 10 keys are active at a time, each twice as
+likely as the previous one, and a key is retired after 32 writes.
+
+A transaction crashes with probability p: its client waits 5 ms and continues as a new process. Of crashed
+transactions, 50% are never applied, 40% in time, and 10% late. In a bad history, one read near the middle
+misses the newest write that had definitely completed before its transaction began.
 """
 
 from __future__ import annotations
@@ -45,7 +47,7 @@ Micro = list[Any]
 
 @dataclass(slots=True)
 class _Pool:
-    """The keys in use, and how many values each was given."""
+    """The active keys, and the number of writes to each key."""
 
     random: random.Random
     active: list[int] = field(default_factory=lambda: list(range(ACTIVE_KEYS)))
@@ -70,7 +72,7 @@ class _Pool:
 def generate(
     transactions: int, *, workload: Workload, crash_rate: float, bad: bool, seed: int
 ) -> Iterator[Op]:
-    """A history as above."""
+    """Generate the events of a history, as the module's docstring describes."""
     draw = np.random.default_rng(seed)
     each = transactions // CLIENTS
     shape = (CLIENTS, each)
@@ -92,9 +94,10 @@ def generate(
     state: dict[int, Any] = {}
     done: dict[int, list[Micro]] = {}
     intended: dict[int, list[Micro]] = {}
-    over: dict[int, list[_Write]] = {}  # per key, for the stale read
+    over: dict[int, list[_Write]] = {}  # the completed writes of each key, for the stale read
     begun: dict[int, int] = {}
-    known: dict[int, dict[int, int]] = {}  # per transaction and key, how many of them were over when it began
+    # For each transaction and key, the number of writes that had completed at its invocation.
+    known: dict[int, dict[int, int]] = {}
     wanted = transactions // 2 if bad else transactions + 1
     completed = index = 0
     for moment in order.tolist():
@@ -138,13 +141,13 @@ def _apply(state: dict[int, Any], micro: Micro) -> Micro:
 
 
 _Write = tuple[int, int, int]
-"""When the write's transaction began and was over (events), and the value."""
+"""A write as (its transaction's invocation index, its completion index, the value)."""
 
 
 def _make_stale(micro: list[Micro], past: dict[int, list[_Write]]) -> bool:
-    """Let one of the transaction's reads see what was certainly overwritten before it began.
+    """Make one of the transaction's reads return an overwritten value. Return whether that was possible.
 
-    `past`: per key, the writes that were over by then.
+    `past` has each key's writes that had completed before the transaction began.
     """
     for at, (f, key, value) in enumerate(micro):
         alone = sum(other[1] == key for other in micro) == 1
@@ -166,7 +169,7 @@ def _event(index: int, at: float, type_: OpType, process: int, value: list[Micro
 
 
 def write_json_lines(ops: Iterator[Op], path: Path) -> None:
-    """As the harness records it."""
+    """Write the events in the harness's own history format."""
     with path.open("wb") as file:
         for op in ops:
             file.write(encode(op))
@@ -198,8 +201,7 @@ print(json.dumps({
 
 
 def measure(file: Path, workload: Workload) -> dict[str, Any]:
-    """Reads and analyses the file once with warm kernels, in a process of its own: seconds, memory,
-    verdict."""
+    """Read and analyse the file in a new, warmed-up process. Return the times, peak memory and verdict."""
     warm = file.parent / f"warm-{workload}.jsonl"
     if not warm.exists():
         write_json_lines(generate(500, workload=workload, crash_rate=0.01, bad=True, seed=1), warm)
@@ -210,7 +212,7 @@ def measure(file: Path, workload: Workload) -> dict[str, Any]:
 
 
 def with_jar(jar: Path, file: Path, workload: Workload) -> str:
-    """The same file through elle-cli: seconds of the whole process, and its verdict."""
+    """Check the file with elle-cli. Return the process's total time and its verdict, as text."""
     converted = file.with_suffix(".edn")
     formats.write_edn(formats.read(file), converted)
     began = time.perf_counter()
@@ -226,7 +228,7 @@ def with_jar(jar: Path, file: Path, workload: Workload) -> str:
 
 
 def row(file: Path, workload: Workload, jar: Path | None, expected: str) -> tuple[list[str], float]:
-    """A row of the table, and how long loading the kernels took."""
+    """Measure one history. Return its table cells, and the seconds spent loading compiled code."""
     runs = [measure(file, workload) for _ in range(3)]
     best = {name: min(run[name] for run in runs) for name in ("load", "read", "analyse")}
     verdict = runs[0]["valid"]

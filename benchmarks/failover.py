@@ -1,12 +1,11 @@
-"""How long nobody is served after the leader was cut off: from the cut to the first operation that was begun
-after it and completed on the majority's side.
+"""Measure the time from isolating the leader until the majority completes an operation begun afterwards.
 
     python benchmarks/failover.py [--cuts=10] [--servers=5] [--clients=2]
 
-Real processes, each in a network of its own (`--world=netns`); the leader is cut off as `partition:leader`
-does it. So many clients at every node read (consistently) and write in turn, one operation at a time, ten
-milliseconds after the last. A cut lasts until both a read and a write have succeeded; then every node has to
-serve again before the next.
+The servers are real processes in the `netns` world, and the leader is isolated as by `partition:leader`. On
+every node, `--clients` clients alternate between consistent reads and writes, with 10 ms between operations.
+A partition lasts until both a read and a write have succeeded. Every node must serve again before the next
+one.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ CUT_SECONDS_MAX = 30.0
 
 @dataclass(frozen=True, slots=True)
 class Success:
-    """An operation that completed."""
+    """A successful operation, with its node and its times."""
 
     node: str
     kind: str
@@ -44,7 +43,7 @@ class Success:
 
 
 class Load:
-    """Clients at every node, and the successes that are still of interest."""
+    """Clients that read and write on every node, and record their successful operations."""
 
     def __init__(self, cluster: Cluster, options: Options, clients: int) -> None:
         self.successes: list[Success] = []
@@ -77,7 +76,10 @@ class Load:
             await kv.close()
 
     async def first(self, kind: str, cut: float, lost: str) -> float:
-        """Seconds from the cut to the first success of its kind that was begun after it, elsewhere."""
+        """Return the seconds from the cut until an operation of this kind, begun afterwards, succeeds.
+
+        Operations on the isolated node, `lost`, do not count.
+        """
         async with asyncio.timeout(CUT_SECONDS_MAX):
             while True:
                 for success in self.successes:
@@ -95,7 +97,7 @@ class Load:
 
 
 async def cut_leader_off(cluster: Cluster, options: Options, load: Load) -> dict[str, float]:
-    """Seconds until the first read and the first write."""
+    """Isolate the leader, and then heal. Return the seconds until the first successful read and write."""
     leader = await Proconsul().leader(cluster, options)
     if leader is None:
         raise SystemExit("no leader, though every node serves")

@@ -1,17 +1,17 @@
-"""What a large gossip pool costs, and how fast news spreads in it, beside what SWIM and Serf expect.
+"""Measure the cost and the dissemination speed of large gossip pools, against the SWIM and Serf models.
 
     python benchmarks/gossip_scale.py [--agents=100,1000,10000] [--seconds=60] [--seed=1]
 
-`--seconds` is one number for all sizes or one for each. Every size is a pool of `impl.simulation.gossip` in a
-process of its own: virtual time, LAN parameters, an in-memory network of 0.2 to 1 ms a way. In this order:
+`--seconds` is one number for all sizes, or one for each. Each size is an `impl.simulation.gossip` pool in its
+own process, with virtual time, LAN parameters, and a one-way latency of 0.2 to 1 ms. The steps are:
 
-1. so many quiet seconds: CPU, and who is suspected although all are well;
-2. user events, each fired once the last has reached everyone;
-3. one agent joins;
-4. agents are killed, all at the same moment (the figures are medians over them); then the peak of memory;
-5. so many seconds in another pool where datagrams, but not streams, are lost.
+1. Run without faults for `--seconds`, and measure CPU time and false suspicions.
+2. Fire user events, each after the previous one has reached every agent.
+3. Let one agent join.
+4. Kill several agents at once, and take the medians of their detection times. Then read the peak memory.
+5. Run a new pool for `--seconds`, with loss of datagrams but not of streams.
 
-Prints a Markdown table and draws a picture, docs/gossip-scale.svg if no other --output is named.
+Prints a Markdown table, and writes a chart to --output (default: docs/gossip-scale.svg).
 """
 
 from __future__ import annotations
@@ -40,30 +40,30 @@ KILLS = 3
 LOSS = 0.1
 SHARES = (0.5, 0.99, 1.0)
 ALMOST_ALL = 0.9999
-"""What Serf's simulator calls converged: conv(x) never is 1."""
+"""The fraction that Serf's simulator treats as converged, because conv(x) never reaches 1."""
 
 
 @dataclass(frozen=True, slots=True)
 class Alarms:
-    """What a pool in which all are well said about its members."""
+    """The counts of false alarms in a pool whose members are all healthy."""
 
     suspected: int
     failed: int
     by_stream_only: int
-    """Probes that only a stream answered: they would have been suspicions in SWIM, which has no streams."""
+    """Probes that only succeeded over a stream. SWIM has no streams, so there they would be suspicions."""
 
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """One size. Times are virtual seconds."""
+    """The measurements of one pool size. Times are virtual seconds."""
 
     agents: int
     seconds: int
     cpu_seconds: float
-    """Of the processor, for the quiet seconds."""
+    """The CPU time of the phase without faults."""
     peak_mb: float
     spreads: list[list[float]]
-    """Per event, when each agent learnt of it, ascending."""
+    """For each user event, the sorted times at which the agents received it."""
     join: float
     suspected: float
     failed_first: float
@@ -78,9 +78,9 @@ class Figures:
 def follow(
     pool: Pool, subject: Callable[[Effect], str | None], wanted: Mapping[str, int], limit_ns: int
 ) -> dict[str, list[float]]:
-    """Let time pass until so many agents have had each subject: seconds from now to each of them, ascending.
+    """Run the pool until `wanted[name]` agents have reported each subject. Return their delays in seconds.
 
-    Looks at each thing that happens once, and not at what the agents believe: that is n² in all.
+    This scans each effect once. Polling the agents' member lists would take O(n²).
     """
     start_ns, cursor = pool.now_ns, len(pool.happened)
     seen: set[tuple[str, str]] = set()
@@ -113,7 +113,7 @@ def _fire(pool: Pool, node: str, name: str) -> None:
 
 
 def alarms(pool: Pool, seconds: int) -> Alarms:
-    """Let time pass and count what is said, by anybody, against members that are well."""
+    """Run the pool for `seconds`, and count the false alarms about its healthy members."""
     cursor = len(pool.happened)
     pool.run(seconds * SECOND)
     effects = [happened.effect for happened in pool.happened[cursor:]]
@@ -127,7 +127,7 @@ def measured(agents: int, seconds: int, seed: int) -> Figures:
     pool = Pool(seed)
     names = pool.start_acquainted(agents)
     pool.run(1 * SECOND)
-    gc.freeze()  # what the agents know is there to stay, and not looked through again and again
+    gc.freeze()  # the member lists are long-lived, so keep the collector from rescanning them
 
     began = time.process_time()
     quiet = alarms(pool, seconds)
@@ -138,7 +138,7 @@ def measured(agents: int, seconds: int, seed: int) -> Figures:
     for number in range(EVENTS):
         name = f"event {number}"
         _fire(pool, names[number], name)
-        # The origin had it before `follow` looked.
+        # The origin received the event before `follow` started.
         spreads.append([0.0, *follow(pool, _event, {name: agents - 1}, spread_ns)[name]])
 
     pool.start("new")
@@ -153,7 +153,7 @@ def measured(agents: int, seconds: int, seed: int) -> Figures:
     times = follow(pool, _change, wanted, formulas.detection_bound_ns(LAN, agents + 1))
     peak_mb = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
 
-    gc.unfreeze()  # else it would stay for good
+    gc.unfreeze()  # frozen objects are never collected
     del pool
     gc.collect()
     lossy = Pool(seed, loss=LOSS)
@@ -173,46 +173,55 @@ def measured(agents: int, seconds: int, seed: int) -> Figures:
     )
 
 
-# --- what is expected
+# --- expected values
 
 
 def conv(agents: int, seconds: float) -> float:
-    """Serf's simulator: 1 / (1 + (n + 1)·e^(−fanout/2 · x)) of the agents know after x rounds of gossip."""
+    """Return the fraction of agents that Serf's simulator expects to be informed after `seconds`.
+
+    After x gossip rounds, that is 1 / (1 + (n + 1)·e^(−fanout/2 · x)).
+    """
     rounds = seconds * SECOND / LAN.gossip_interval_ns
     return 1 / (1 + (agents + 1) * math.exp(-0.5 * LAN.gossip_nodes * rounds))
 
 
 def conv_seconds(agents: int, share: float) -> float:
-    """When conv reaches a share."""
+    """Return the time at which `conv` reaches the fraction `share`."""
     share = min(share, ALMOST_ALL)
     rounds = math.log((agents + 1) * share / (1 - share)) / (0.5 * LAN.gossip_nodes)
     return rounds * LAN.gossip_interval_ns / SECOND
 
 
 def first_suspicion_seconds() -> float:
-    """The median, at any size: probes of one member come at random, one an interval on average, so that half
-    of the waits are shorter than ln 2 intervals; then the failed probe lasts one interval."""
+    """Return the expected median time from a kill to the first suspicion, at any pool size.
+
+    Probes of one member arrive at random, one per interval on average, so the median wait is ln 2 intervals.
+    The failed probe then takes one more interval.
+    """
     return (math.log(2) + 1) * LAN.probe_interval_ns / SECOND
 
 
 def stream_only_expected(agents: int, seconds: int) -> float:
-    """Probes without an answer by datagram: ping or ack lost, and for each helper one of four datagrams."""
+    """Return the expected number of probes that fail over datagrams.
+
+    That takes a lost ping or ack, and for each indirect probe the loss of one of its four datagrams.
+    """
     there = 1 - LOSS
     unanswered = (1 - there**2) * (1 - there**4) ** LAN.indirect_checks
     return agents * unanswered * seconds * SECOND / LAN.probe_interval_ns
 
 
-# --- showing
+# --- output
 
 
 def spread(figures: Figures, share: float) -> float:
-    """Seconds until so many agents knew, median over the events."""
+    """Return the median time for a user event to reach the fraction `share` of the agents."""
     index = math.ceil(share * figures.agents) - 1
     return median(times[index] for times in figures.spreads)
 
 
 def rows(figures: Figures) -> list[tuple[str, str, str]]:
-    """What, measured, expected."""
+    """Return the table's rows as (metric, measured value, expected value)."""
     agents = figures.agents
     shortest_ns = formulas.suspicion_timeout_min_ns(LAN.suspicion_multiplier, agents, LAN.probe_interval_ns)
     suspected = first_suspicion_seconds()
@@ -243,7 +252,7 @@ def rows(figures: Figures) -> list[tuple[str, str, str]]:
 
 
 def table(sizes: Sequence[Figures]) -> str:
-    """Two columns a size."""
+    """Format a Markdown table with a measured and an expected column for each size."""
     lines = [
         "| | " + " | ".join(f"{size.agents:,} agents | expected" for size in sizes) + " |",
         "|---" + "|--:" * (2 * len(sizes)) + "|",
@@ -267,11 +276,11 @@ text { fill: currentColor; }
 .measured { stroke: #2f81f7; stroke-width: 2; fill: none; }
 .expected { stroke: currentColor; stroke-width: 1.5; stroke-dasharray: 5 4; fill: none; }
 """
-# As an <img>, a picture inherits no colour from its page: hence the media query beside currentColor.
+# An SVG in an <img> inherits no colour from its page, so the style also needs a media query.
 
 
 def _line(kind: str, share: Callable[[float], float]) -> str:
-    """The graph of a function of seconds, within a panel."""
+    """Return an SVG polyline that plots a function of time across one panel."""
     steps = 125
     points = (
         f"{WIDTH * step / steps:.1f},{HEIGHT * (1 - share(SPAN * step / steps)):.1f}"
@@ -281,7 +290,7 @@ def _line(kind: str, share: Callable[[float], float]) -> str:
 
 
 def panel(figures: Figures, left: int) -> list[str]:
-    """One size: all its events as one curve, for they differ by less than a round."""
+    """Draw the panel of one size. All events share one curve, because they differ by less than a round."""
     times = sorted(seconds for event in figures.spreads for seconds in event)
     lines = [f'<g transform="translate({left} {TOP})">', f'<text y="-10">{figures.agents:,} agents</text>']
     for percent in (0, 50, 100):
@@ -305,7 +314,7 @@ def panel(figures: Figures, left: int) -> list[str]:
 
 
 def picture(sizes: Sequence[Figures]) -> str:
-    """A panel a size: the share of agents that know of a user event, over time."""
+    """Return an SVG chart of the fraction of agents that have a user event over time, one panel per size."""
     width = LEFT + len(sizes) * (WIDTH + GAP)
     height = TOP + HEIGHT + 28
     panels = [
@@ -347,7 +356,7 @@ def main() -> None:
     if min(agents) <= max(EVENTS, KILLS) or min(seconds) < 1:
         parser.error(f"--agents must be above {max(EVENTS, KILLS)}, --seconds at least 1")
 
-    # A process a size, one at a time, because the peak of memory is the process's.
+    # Use a new process for each size, because peak memory is measured per process.
     fresh = multiprocessing.get_context("spawn")
     sizes = []
     with ProcessPoolExecutor(1, mp_context=fresh, max_tasks_per_child=1) as executor:

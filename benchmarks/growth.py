@@ -1,8 +1,8 @@
-"""How the time to check a history for linearizability grows, from 10,000 operations to 10 million: a drawing.
+"""Plot the time to check linearizability against history size, from 10,000 to 10 million operations.
 
     python benchmarks/growth.py [docs/growth.svg]
 
-Takes a minute or two, and 4 GB.
+Takes a minute or two, and 4 GB of memory.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ CURVES: tuple[tuple[str, str, FailedCas, Kind], ...] = (
 )  # fmt: skip
 WIDTH, HEIGHT, LEFT, TOP, RIGHT, BOTTOM = 760, 420, 70, 20, 20, 60
 SECONDS = (-3, 2)
-"""Of the vertical axis, as powers of ten; the horizontal one goes from 10^4 to 10^7."""
+"""The range of the vertical axis, as powers of ten."""
 
 
 def draw(path: Path) -> None:
-    """Measure, print and draw."""
+    """Measure and print every curve, and write the chart to `path`."""
     Linearizable().check(history(generate(Kind(300, values=3))))
     shapes = axes()
     for number, (name, colour, failed_cas, kind) in enumerate(CURVES):

@@ -1,10 +1,10 @@
-"""proconsul's KV store over HTTP: operations per second and latencies on a cluster of real processes.
+"""Measure the throughput and latency of proconsul's KV store over HTTP, on a cluster of real processes.
 
     python benchmarks/kv.py [--servers=5] [--connections=64] [--seconds=5]
 
-All servers and the load generator share this machine's cores, over loopback, with an fsync for every group
-of writes. Each keep-alive connection has one request in flight. `cpu us/op` is what the servers together
-spend on an operation: times the rate, it says how many cores they were given.
+The servers and the load generator share this machine's cores, and communicate over loopback. Each batch of
+writes is fsynced. Each keep-alive connection has one request in flight. `cpu us/op` is the CPU time of all
+servers per operation; multiplied by the rate, it gives the number of cores that they used.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Load:
     """One kind of request, repeated on every connection until the deadline."""
 
     render: Callable[[int], bytes]
-    """The request with that number, as bytes."""
+    """Returns the bytes of the nth request."""
     deadline: float = 0.0
     begun: int = 0
     latencies: list[float] = field(default_factory=list)
@@ -36,7 +36,7 @@ class Load:
 
 
 class Connection(asyncio.Protocol):
-    """One connection: a request, its response, the next request."""
+    """An HTTP connection that sends its next request as soon as the previous response arrives."""
 
     def __init__(self, load: Load, done: asyncio.Future[None]) -> None:
         self._load = load
@@ -75,7 +75,7 @@ class Connection(asyncio.Protocol):
 
 
 async def drive(load: Load, addresses: list[str], connections: int, seconds: float) -> None:
-    """Put the load on the servers, the connections spread over them evenly."""
+    """Run the load for `seconds`, with the connections spread evenly over the servers."""
     loop = asyncio.get_running_loop()
     load.deadline = time.perf_counter() + seconds
     waiting = []
@@ -127,7 +127,7 @@ def main() -> None:
 
 
 def report(name: str, load: Load, seconds: float, cpu: float) -> None:
-    """One line of the table, and what went wrong."""
+    """Print one row of the table, followed by any failures."""
     latencies = sorted(load.latencies)
     count = len(latencies)
     if not count:

@@ -1,11 +1,11 @@
-"""How exactly links do what a fault of the network asks for, and what it costs links that are left alone.
+"""Measure the accuracy of network faults, and their cost for links that they do not affect.
 
     python benchmarks/links.py [--packets=50000] [--world=netns] [--only=lost]
 
-Each row sends that many numbered datagrams of 100 bytes from n1 to n2, 10,000 a second, over a link of one
-shape, and tells what arrived. Of the rate, what passes of twice as much; and below, how long an answer takes
-between n1 and n3 meanwhile. A machine that is busy with something else loses some by itself: the first row,
-of an ordinary link, tells.
+Each row shapes the link from n1 to n2, sends `--packets` numbered datagrams of 100 bytes at 10,000 per
+second, and reports what arrived. The rate limit is tested by sending at twice that rate. The last lines show
+the round-trip time between n1 and n3 with and without a fault on another link. A busy machine drops some
+packets by itself; the first row, for an unshaped link, shows how many.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ RATE_KBIT = 2000.0
 
 
 async def send(cluster: Cluster, shape: Shape, count: int, per_second: int, size: int) -> dict[str, Any]:
-    """What n2 has heard of so many datagrams."""
+    """Shape the link, send `count` datagrams from n1, and return n2's statistics about them."""
     await cluster.shape({("n1", "n2"): shape})
     seconds = 60 + count / per_second * 3
     receiving = asyncio.create_task(cluster.run("n2", [sys.executable, "-S", "-c", RECEIVE], seconds))
@@ -104,7 +104,7 @@ async def send(cluster: Cluster, shape: Shape, count: int, per_second: int, size
 
 
 async def answer_us(probes: Probes) -> float:
-    """How long n1 waits for an answer of n3's: the least median of several."""
+    """Return the round-trip time from n1 to n3 in microseconds: the lowest median of several rounds."""
     rounds = [await probes.ask("n1", "time_exchanges", "s", 500) for _ in range(7)]
     return 1000.0 * min(float(statistics.median(times)) for times in rounds)
 
@@ -119,7 +119,7 @@ async def measure(cluster: Cluster, count: int, only: str) -> None:
         row = "  ".join(f"{share:7.2f}%" for share in shares)
         print(f"{name:26} {row}   {'  '.join(f'{ms:6.2f}' for ms in told['ms'])}", flush=True)
     if only in "rate":
-        size = 1000 - 42  # and the headers
+        size = 1000 - 42  # 1000 bytes with the headers
         wanted = Shape(rate_kbit=RATE_KBIT)
         told = await send(cluster, wanted, 2000, round(2 * RATE_KBIT * 1000 / 8 / 1000), size)
         passed = told["arrived"] * 8 / told["seconds"]

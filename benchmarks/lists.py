@@ -1,10 +1,10 @@
-"""What a large store costs: writes beside clients that list all of it, and a follower that comes back to it.
+"""Measure a large store: write latency while clients list all keys, and the restart time of a follower.
 
     python benchmarks/lists.py [--keys=100000] [--clients=4] [--seconds=10] [--pause=35]
 
-Writes are one after the other, over a connection of their own, to the leader that is asked for the lists,
-too. A follower is back when it answers a stale read of the last key written, and is compared with a server
-that starts without any data.
+Writes are sequential, on their own connection to the leader, which also serves the lists. A follower has
+restarted when a stale read from it returns the last key written. That time is compared with a restart on an
+empty store.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ AT_A_TIME = 128
 
 
 def fill(address: str, keys: int) -> None:
-    """Keys list/0, list/1, ... with values of 20 bytes."""
+    """Write the keys list/0, list/1, ... with values of 20 bytes."""
     connection = http.client.HTTPConnection(address, HTTP_PORT)
     value = base64.b64encode(bytes(20)).decode()
     for start in range(0, keys, AT_A_TIME):
@@ -44,7 +44,7 @@ def list_all(address: str, over: Event) -> None:
 
 
 def write(address: str, seconds: float) -> list[float]:
-    """Latencies in ms, of two writes at least."""
+    """Write sequentially for `seconds`, and at least twice. Return the latencies in milliseconds."""
     connection = http.client.HTTPConnection(address, HTTP_PORT)
     latencies: list[float] = []
     end = time.perf_counter() + seconds
@@ -110,7 +110,7 @@ def main() -> None:
 
 
 def seconds_until_served(cluster: LocalCluster, leader: str) -> float:
-    """Kill a follower, write, and start it: until it has what was written."""
+    """Kill a follower, write a key, and restart it. Return the seconds until it serves that key."""
     follower = next(address for address in cluster.addresses if address != leader)
     cluster.kill(follower)
     name = f"mark-{time.time_ns()}"

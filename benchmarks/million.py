@@ -1,12 +1,12 @@
-"""A cluster with a million keys and 10,000 services: how long everything takes, and what it needs.
+"""Measure the times and the memory of a cluster with a million keys and 10,000 services.
 
     python -m benchmarks.million [--keys=1000000] [--services=10000] [--servers=3]
-                                [--commands=proconsul,consul]
+                                 [--commands=proconsul,consul]
 
-Keys are in folders of a thousand, with values of 100 bytes, and written 128 at a time; services are on 100
-nodes. Meanwhile somebody writes one key after the other: the longest of these writes is the longest time for
-which the cluster stood still. All servers share this machine's cores. A real Consul takes part if there is
-one on PATH.
+Keys have values of 100 bytes, share a prefix in groups of a thousand, and are written 128 at a time. The
+services are spread over 100 nodes. A background client writes sequentially, and its slowest write shows the
+cluster's longest stall. All servers share this machine's cores. A real Consul is also measured if it is on
+PATH.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-# By their names in this folder, which is how they find each other, too.
+# The benchmarks import each other as top-level modules.
 sys.path.insert(0, str(Path(__file__).parent))
 
 from _cluster import HTTP_PORT, PROCONSUL, LocalCluster, await_true, request
@@ -38,14 +38,17 @@ PATIENCE_SECONDS = 600.0
 
 
 class Server:
-    """Requests to one server, on a connection of each thread's own."""
+    """An HTTP client for one server, with one connection per thread."""
 
     def __init__(self, address: str) -> None:
         self.address = address
         self._local = threading.local()
 
     def __call__(self, method: str, path: str, body: bytes | str = b"") -> bytes:
-        """The answer. Raises OSError or HTTPException if there is none, and RuntimeError if it is no good."""
+        """Send a request, and return the response's body.
+
+        Raises OSError or HTTPException if there is no response, and RuntimeError if its status is not 200.
+        """
         connection = getattr(self._local, "connection", None)
         if connection is None:
             connection = http.client.HTTPConnection(self.address, HTTP_PORT, timeout=PATIENCE_SECONDS)
@@ -62,7 +65,7 @@ class Server:
         return content
 
     def until_done(self, path: str, body: bytes | str) -> None:
-        """PUT what may be done twice, again if nobody knows whether it was done."""
+        """Send an idempotent PUT, and retry it until the server returns status 200."""
         while True:
             try:
                 self("PUT", path, body)
@@ -116,7 +119,7 @@ def spread(work: Callable[[int], None], numbers: range) -> None:
 
 @contextmanager
 def measured(what: str, server: Server) -> Iterator[None]:
-    """Print how long it takes, and what somebody who writes notices of it."""
+    """Print the duration of the block, and the slowest background write during it."""
     over = threading.Event()
     longest, failed = 0.0, 0
 
@@ -148,7 +151,7 @@ def measured(what: str, server: Server) -> Iterator[None]:
 
 
 def memory(cluster: LocalCluster, address: str) -> int:
-    """Bytes that the server has to itself, with its part of what it shares."""
+    """Return the server's proportional set size (PSS) in bytes."""
     rollup = Path(f"/proc/{cluster.pid(address)}/smaps_rollup").read_text()
     return next(int(line.split()[1]) for line in rollup.splitlines() if line.startswith("Pss:")) * 1024
 
@@ -177,7 +180,7 @@ def measure(command: str, keys: int, services: int, servers: int) -> None:
         print(f"{'its size':<28} {len(archive) / 1e6:>8,.0f} MB")
         with measured("snapshot restore", server):
             server.until_done("/v1/snapshot", archive)
-        # The leader may be another one by now.
+        # The leader may have changed.
         follower = next(one for one in cluster.addresses if one != cluster.leader(one))
         server = Server(next(one for one in cluster.addresses if one != follower))
         with measured("restart of a follower", server):
@@ -195,7 +198,8 @@ def measure(command: str, keys: int, services: int, servers: int) -> None:
 
 
 def await_answer(address: str, keys: int, how: str) -> None:
-    """Until the server has the last key: the first one is there before the log is replayed."""
+    """Wait until the server serves the last key. The first key is visible before the log is fully
+    replayed."""
     await_true(
         lambda: request(address, "GET", f"/v1/kv/{key(keys - 1)}{how}")[0] == 200,
         f"{address} to serve",

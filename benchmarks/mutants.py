@@ -1,10 +1,11 @@
-"""How soon known bugs are found in bare cores: hunts them all, and writes docs/mutants.md.
+"""Measure how quickly each known bug is found in the bare protocol cores, and write docs/mutants.md.
 
     python -m benchmarks.mutants [--seeds 300] [--only NAME ...] [--output docs/mutants.md]
 
-Every bug is hunted on its ground with so many seeds (drills, which are alike for every seed, with ten), also
-after it was found: how many of 1,000 seeds find it says more than which was the first. Times are of the
-processor. The cores without a bug are hunted on the same grounds, with the same seeds.
+Each bug runs with `--seeds` seeds under its fault profile (its "ground"). Scripted scenarios ("drills")
+barely depend on the seed, and get ten. The search continues after the first hit, because the hit rate says
+more than the first seed does. Times are CPU times. As a control, the unmodified cores run with the same
+profiles and seeds.
 """
 
 from __future__ import annotations
@@ -93,7 +94,7 @@ def main() -> int:
             "## Not covered yet\n",
             table([f"| {number} | {bug} | {why} |" for number, bug, why in MISSING], "| | The bug | Why |"),
         ]
-        # What the other benchmarks have written stays.
+        # Keep the sections that the other benchmarks wrote.
         before = arguments.output.read_text() if arguments.output.exists() else ""
         arguments.output.write_text("\n".join(parts))
         for heading in (IN_WHOLE_AGENTS, ON_REAL_PROCESSES):

@@ -1,13 +1,13 @@
-"""How long a partition of five real nodes takes to apply and to heal, as the harness sees it.
+"""Measure the time to apply and to heal a partition of five real nodes.
 
     python benchmarks/partition.py [--rounds=500]
 
-Each round cuts the halves n1 n2 | n3 n4 n5 apart in both directions (12 links, one transaction) and heals
-them. A time is from the call of `Cluster.cut` to its return, when the rule is in force. Before and after the
-timed rounds, datagrams on all 20 links show that exactly the 12 are dropped, and none after the heal.
+Each round separates n1 n2 | n3 n4 n5 in both directions (12 links, in one transaction), and then heals. A
+time runs from the call of `Cluster.cut` to its return, when the rule is in force. Before and after the timed
+rounds, datagrams on all 20 links verify that exactly those 12 are cut, and none after the heal.
 
-For comparison, on the machine that this was written on: Jepsen's way, iptables in each of five nodes, took
-27 ms to cut and 103 ms to heal; the nft program with a rule like this one, 5 ms and 16 ms.
+For comparison, on the machine where this was written: running iptables on each of five nodes, as Jepsen does,
+took 27 ms to cut and 103 ms to heal. The nft program with a rule like ours took 5 ms and 16 ms.
 """
 
 from __future__ import annotations

@@ -1,16 +1,16 @@
-"""How many simulated clusters a second the Raft core goes through, every promise watched at every step.
+"""Measure how many simulated Raft clusters run per second, with every invariant checked at every step.
 
     python -m benchmarks.raft_seeds [--seeds 0:300] [--faults windows|swarm] [--jobs 1]
 
-`windows` is what other simulators of Raft are measured with: five servers, links of 10 to 50 ms, 2 % of the
-messages lost and 2 % sent twice, three windows of partitions within 15 virtual seconds, every five seconds a
-crash that loses what was not synced, a client that proposes and reads three times a second, and at the end
-the demand to converge. `swarm` is what bugs are searched with: two virtual seconds of everything that can go
-wrong, in other proportions for each seed, with timeouts a fifth as long.
+`windows` is the profile that other Raft simulators are measured with. It has five servers, latencies of 10 to
+50 ms, 2% loss, 2% duplication, and three partitions within 15 virtual seconds. Every five seconds, a crash
+loses unsynced data. A client proposes and reads three times a second, and the cluster must converge at the
+end. `swarm` is the profile for finding bugs: two virtual seconds of every kind of fault, in a different mix
+for each seed, with timeouts a fifth as long.
 
-Prints seeds, virtual seconds and events per second of processor time and of real time, which faults were
-reached how often, and every failure with what replays it. Exits with 1 if there was one. A thorough search
-over all processors is `--faults swarm --seeds 0:100000 --jobs 2`.
+Prints the seeds, virtual seconds and events per second of CPU time and of real time. It also prints how often
+each fault occurred, and how to replay each failure. Exits with 1 if there was a failure. For a thorough
+search, use `--faults swarm --seeds 0:100000 --jobs 2`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from splitbrain.impl.simulation.raft.settings import Faults, Load, Setting, draw
 from splitbrain.impl.simulation.raft.simulation import Simulation
 
 CHUNK = 50
-"""Seeds that a process takes at a time."""
+"""The number of seeds that a worker process takes at a time."""
 
 WINDOWS = Setting(
     servers=5,
@@ -58,7 +58,7 @@ WINDOWS = Setting(
 
 @dataclass(slots=True)
 class Tally:
-    """What came of some seeds."""
+    """The totals of a range of seeds."""
 
     seeds: int = 0
     virtual_ns: int = 0
@@ -76,7 +76,7 @@ class Tally:
 
 
 def go_through(faults: str, seeds: range) -> Tally:
-    """Run these seeds."""
+    """Simulate the seeds with the named fault profile, and return their totals."""
     tally = Tally(seeds=len(seeds))
     duration_ns, within_ns = (15_000, 20_000) if faults == "windows" else (2_000, 5_000)
     start = time.process_time()

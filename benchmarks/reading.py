@@ -1,9 +1,9 @@
-"""How long it takes to read a history in each format, optionally in alternation with another checkout.
+"""Measure the time to read a history in each format, optionally alternating with another checkout.
 
     python -m benchmarks.reading [--events=1000000] [--rounds=3] [--only=run,edn] [--against=CHECKOUT]
 
-Each measurement is a new process that first reads a short history, to load its kernels.
-The table has the best processor time and the peak memory. `git archive COMMIT | tar -x -C DIR`
+Each measurement is a new process, which first reads a short history to load its compiled code.
+The table has the best CPU time and the peak memory. `git archive COMMIT | tar -x -C DIR`
 makes a checkout.
 """
 
@@ -77,7 +77,7 @@ FORMS: dict[str, Callable[[Iterator[Event]], str]] = {
     "elle-json": _lines(_compact),
     "elle-edn": _lines(_edn),
 }
-"""`run` is a stored run without its history.columns. The last two are transactions, read as by elle-py."""
+"""The writer of each format. `run` is a stored run without history.columns. `elle-*` are read by elle-py."""
 
 
 def _write(directory: Path, form: str, count: int) -> Path:

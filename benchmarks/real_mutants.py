@@ -1,12 +1,13 @@
-"""How many default runs on real processes it takes to find each known bug.
+"""Measure how many default runs on real processes it takes to find each known bug.
 
     python -m benchmarks.real_mutants [--names A,B] [--runs 3] [--output docs/mutants.md]
 
-A row a mutant that faults of real processes can show: of links, processes, power and disks. Every run is
-that of `splitbrain test --workload=... --nemesis=...` with nothing else said but perhaps the number of nodes,
-in the `netns` world, until one finds the bug. Then proconsul as it is has the same runs, which must be valid.
-Without --names the table is written into its section of the document. To be run in the repository's root, on
-a machine that does nothing else: it takes about half an hour.
+Prints one row per mutant that network, process, power or disk faults can expose. Each run is `splitbrain test
+--workload=... --nemesis=...` in the `netns` world, with defaults except for the number of nodes. Runs repeat
+until one finds the bug. As a control, the same runs must be valid on unmodified proconsul.
+
+Without --names, the table replaces its section of the output document. Run this in the repository's root, on
+an idle machine. It takes about half an hour.
 """
 
 from __future__ import annotations
@@ -32,12 +33,12 @@ Written by `python -m benchmarks.real_mutants`.
 
 
 NODES = 5
-"""Of a default run."""
+"""The number of nodes in a default run."""
 
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """A bug, and the runs that are to find it."""
+    """A known bug, with the options of the runs that should find it."""
 
     number: int
     name: str
@@ -78,7 +79,7 @@ MUTANTS = (
 
 
 def run(workload: str, nemesis: str, nodes: int, mutant: str | None, seed: int) -> str:
-    """What one default run finds: its outcome, and who says so."""
+    """Perform one run, and return its outcome with the names of the checkers that failed."""
     with tempfile.TemporaryDirectory() as results:
         command = [
             sys.executable,
@@ -99,7 +100,7 @@ def run(workload: str, nemesis: str, nodes: int, mutant: str | None, seed: int) 
 
 
 def row(mutant: Mutant, runs: int) -> str:
-    """Hunt it."""
+    """Repeat runs until one finds the mutant, at most `runs` times, and return its table row."""
     few = f", {mutant.nodes} nodes" * (mutant.nodes != NODES)
     columns = [str(mutant.number or ""), mutant.bug, f"{mutant.workload}, {mutant.nemesis}{few}"]
     for seed in range(1, runs + 1):
@@ -110,7 +111,7 @@ def row(mutant: Mutant, runs: int) -> str:
 
 
 def control(mutants: Sequence[Mutant], runs: int) -> list[str]:
-    """What the same runs find in proconsul as it is."""
+    """Run the mutants' tests on unmodified proconsul, and return the runs that were not valid."""
     kinds = sorted({(mutant.workload, mutant.nemesis, mutant.nodes) for mutant in mutants})
     found = []
     for workload, nemesis, nodes in kinds:

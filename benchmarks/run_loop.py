@@ -1,9 +1,9 @@
-"""Operations per second that the harness drives and records, against a key-value store in its own process.
+"""Measure how many operations per second the harness can drive and record, against an in-process store.
 
     python benchmarks/run_loop.py [OPERATIONS]
 
-Reads, writes and compare-and-sets over 100 keys by 10 clients, as fast as the loop goes, every event recorded
-in a history.jsonl. Prints one line of JSON.
+10 clients read, write and compare-and-set 100 keys without a rate limit, and every event is written to a
+history.jsonl. Prints one line of JSON.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from splitbrain.harness.worlds.memory import Memory as MemoryWorld
 
 
 class RegisterClient:
-    """Operations on a KV."""
+    """A client that performs register operations on a `KV`."""
 
     def __init__(self, kv: KV) -> None:
         self.kv = kv
@@ -50,7 +50,7 @@ class RegisterClient:
 
 
 class Registers:
-    """A hundred registers; values are unique."""
+    """A workload of 100 registers with unique values."""
 
     name = "registers"
     time_limit = 3600.0
@@ -103,7 +103,7 @@ class Registers:
 
 
 class NoFaults:
-    """A nemesis with nothing to do."""
+    """A nemesis that injects no faults."""
 
     fs: frozenset[str] = frozenset()
 
@@ -112,7 +112,7 @@ class NoFaults:
 
 
 class Silent:
-    """Nobody watches."""
+    """A progress observer that ignores all phases and events."""
 
     def phase(self, name: str) -> None:
         pass
@@ -122,7 +122,7 @@ class Silent:
 
 
 def measure(operations: int) -> dict[str, float]:
-    """Drive so many operations; returns the figures."""
+    """Run `operations` operations, and return their count, duration and rate."""
     test = Test(
         name="run-loop",
         system=MemorySystem(),

@@ -1,11 +1,11 @@
-"""Service discovery at size: registrations, lists, and blocking queries that wake, on real processes.
+"""Measure service discovery at scale on real processes: registrations, lists and blocking queries.
 
     python benchmarks/services.py [--nodes=100] [--services=10000] [--connections=16] [--seconds=5]
                                   [--command=consul]
 
-The services have 100 instances each, of which each node has at most one. All servers and clients share this
-machine's cores. A wake is a blocking query for one service that is answered because that has changed.
-`--command` measures another program that takes Consul's configuration and requests.
+Each service has 100 instances, with at most one per node. All servers and clients share this machine's cores.
+A "wake" is a blocking query that returns because its service has changed. `--command` measures another
+program that accepts Consul's configuration and requests.
 """
 
 from __future__ import annotations
@@ -30,7 +30,8 @@ def request(method: str, path: str, content: object = None) -> bytes:
 
 
 def registration(nodes: int, services: int, first: int, number: int, port: int = 80) -> bytes:
-    """The instance of that number after the first, with a check, on one of the nodes."""
+    """Return the request that registers instance `first + number`, with a health check, on one of the
+    nodes."""
     number = (first + number) % services
     node, name = f"node{number % nodes}", f"service{number // nodes}"
     service = {"ID": name, "Service": name, "Tags": ["a", "b"], "Port": port}
@@ -40,7 +41,7 @@ def registration(nodes: int, services: int, first: int, number: int, port: int =
 
 
 class Wakes:
-    """Clients that wait for a change of one service each."""
+    """A counter of the blocking queries that have returned, with one client watching each service."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -53,7 +54,7 @@ class Wakes:
             head = (await reader.readuntil(b"\r\n\r\n")).decode().lower()
             fields = dict(line.split(": ", 1) for line in head.split("\r\n")[1:] if line)
             await reader.readexactly(int(fields.get("content-length", 0)))
-            if "transfer-encoding" in fields:  # in chunks, as a real Consul sends long lists
+            if "transfer-encoding" in fields:  # a real Consul sends long lists in chunks
                 while size := int(await reader.readline(), 16):
                     await reader.readexactly(size + 2)
                 await reader.readline()
@@ -62,7 +63,7 @@ class Wakes:
 
 
 async def woken(address: str, nodes: int, services: int, connections: int, seconds: float) -> tuple[int, int]:
-    """How often clients woke, and how many changes there were."""
+    """Change services while clients watch them. Return the numbers of wakes and of changes."""
     wakes = Wakes()
     names = [f"service{number}" for number in range(services // nodes)]
     watchers = [asyncio.create_task(wakes.watch(address, name)) for name in names]

@@ -1,12 +1,13 @@
-"""How many seeds the simulator needs to find each known bug in a whole agent, and how small it makes it.
+"""Measure how many seeds the simulator needs to find each known bug in a whole agent, and how far it shrinks.
 
     python -m benchmarks.simulated_mutants [--names A,B] [--seeds 200] [--runs 150] [--output docs/mutants.md]
 
-A row a mutant of `tests/support/mutants/catalogue.py`: how many seeds were tried until one found it, the
-processor's seconds that took, what found it, and the size of the scenario once shrunk, with so many runs.
-Those in `KEPT` are shrunk with as many as `splitbrain shrink` takes, and written to
-`tests/support/mutants/found/`, where they are run again by tests. Without --names the table is written into
-its section of the document. To be run in the repository's root.
+Prints one row per mutant in `tests/support/mutants/catalogue.py`: the seeds and the CPU time until it was
+found, the check that found it, and the size of its scenario after shrinking for `--runs` runs. Mutants in
+`KEPT` get the full budget of `splitbrain shrink`. Their scenarios are written to
+`tests/support/mutants/found/`, where tests replay them.
+
+Without --names, the table replaces its section of the output document. Run this in the repository's root.
 """
 
 from __future__ import annotations
@@ -37,12 +38,12 @@ Written by `python -m benchmarks.simulated_mutants`.
 
 
 def short(mutant: Mutant) -> str:
-    """Its name without the module of the adapter."""
+    """Return the mutant's name without its module prefix."""
     return mutant.name.rpartition(":")[2]
 
 
 def first_found(mutant: Mutant, seeds: int) -> tuple[Seed | None, int, float]:
-    """The first seed that finds it, how many were tried, and the seconds that took."""
+    """Return the first seed that finds the mutant (or None), the number of seeds tried, and the CPU time."""
     plan, began = mutant.plan(), process_time()
     for seed in range(seeds):
         run = run_seed(plan, mutant.workload, seed)
@@ -52,7 +53,8 @@ def first_found(mutant: Mutant, seeds: int) -> tuple[Seed | None, int, float]:
 
 
 def row(mutant: Mutant, seeds: int, runs: int) -> str:
-    """Hunt it, shrink what was found, and keep it if it is to be kept."""
+    """Find and shrink the mutant's failure, and return its table row. Save the scenario if it is in
+    `KEPT`."""
     found, tried, seconds = first_found(mutant, seeds)
     name = short(mutant)
     columns = [str(mutant.number or ""), mutant.bug, f"{mutant.workload}, {mutant.nemesis}"]

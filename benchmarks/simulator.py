@@ -1,18 +1,18 @@
-"""What a simulated run costs: virtual seconds per second, and where the time of a seed goes.
+"""Measure the speed of the simulator in virtual seconds per second, and the time of each phase of a seed.
 
     python -m benchmarks.simulator [--seeds 0:5] [--workload register] [--nemesis partition] [--rate 20]
                                    [--time-limit 30]
 
-Five proconsul servers, ten clients, one run per seed. Every figure is the median over the seeds, of processor
-time (which other load disturbs least) and of real time. A first run, which imports and compiles, is not
-counted but as `start-up`. The phases of a seed:
+Each seed is one run with five proconsul servers and ten clients. Every number is a median over the seeds, in
+CPU time (which is least affected by other load) and in real time. The first run imports and compiles code,
+and only counts as `start-up`. The phases are:
 
-    simulation  from nothing to the end of the run
-    checks      the history read and judged
-    report      the page, which a sweep draws of nothing
+    simulation  setting up and performing the run
+    checks      reading and checking the history
+    report      rendering the report, which a sweep skips
 
-`virtual s/s` is virtual time over the time of the simulation alone. The counts are per virtual second, and
-say what was to be done: compare times only where they are equal.
+`virtual s/s` is virtual time divided by the time of the simulation phase. The counts per virtual second show
+how much work was simulated. Only compare times whose counts are equal.
 """
 
 from __future__ import annotations
@@ -45,10 +45,10 @@ CLOCKS: dict[str, Callable[[], float]] = {"processor": time.process_time, "real"
 
 @dataclass
 class Run:
-    """What one seed cost."""
+    """The measurements of one seed."""
 
     seconds: dict[tuple[str, str], float] = field(default_factory=dict)
-    """By clock and phase."""
+    """The duration of each phase, by (clock, phase)."""
     virtual_seconds: float = 0.0
     counts: dict[str, int] = field(default_factory=dict)
 
@@ -61,7 +61,7 @@ class Run:
 
 
 def measure(record: TestRecord) -> Run:
-    """One run, from nothing to its report."""
+    """Simulate, check and report one run, and time each phase."""
     measured = Run()
     with TemporaryDirectory(prefix="splitbrain-") as folder:
         directory = Path(folder)

@@ -1,9 +1,9 @@
-"""A long run of proconsul under faults: do memory or descriptors leak, in the agents or in the harness?
+"""Look for memory and file descriptor leaks in the agents and the harness, during a long run under faults.
 
     python benchmarks/soak.py [--minutes=60] [--nemesis=all] [more options of `splitbrain test`]
 
-Prints a row for each sixth of the run, with the medians of its samples. Under `all` an agent seldom lives for
-a minute. Leaks of agents show under faults that kill no process:
+Prints a row for each sixth of the run, with the medians of its samples. Under `all`, an agent seldom lives
+for a minute. To find leaks in agents, use faults that kill no process:
 
     python benchmarks/soak.py --nemesis=partition,network,clock,pause,maintenance
 
@@ -36,7 +36,7 @@ RUN = (
 
 
 class Usage(NamedTuple):
-    """Of one process, at one moment."""
+    """One sample of a process's resource usage."""
 
     megabytes: float
     descriptors: int
@@ -44,7 +44,7 @@ class Usage(NamedTuple):
 
 
 def sample(harness: psutil.Process) -> tuple[list[Usage], list[Usage]]:
-    """The agents, and the processes of the harness: itself, its hub, and each node's init and disk."""
+    """Return the usage of the agents, and of the harness's processes: itself, the hub, and node helpers."""
     agents: list[Usage] = []
     others: list[Usage] = []
     for process in (harness, *harness.children(recursive=True)):

@@ -1,9 +1,10 @@
-"""What a durable entry costs: `python benchmarks/storage.py [DIRECTORY]`, by default in the present
-directory.
+"""Measure the rate of durable log appends on a real disk.
 
-Appends entries of 100 bytes to a storage on a real disk, so many per sync, as an agent under load does that
-answers so many writes with one flush. The last line is the disk's own limit: a file that grows by 100 bytes
-and is flushed each time, without anything of ours.
+    python benchmarks/storage.py [DIRECTORY]
+
+Appends entries of 100 bytes in batches of 1, 8 and 64 per sync, as an agent under load does. The last line is
+the disk's own limit: plain appends of 100 bytes, each followed by fdatasync. The default directory is the
+current one.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Compares elle-py with the definitions of the weak models and session guarantees, on small histories.
+"""Compare elle-py with the definitions of the weak models and session guarantees, on small histories.
 
     python -m benchmarks.weak_models [--histories=100000] [--first-seed=0]
 
-Each seed makes one history. The run goes on until every model has been compared on so many different
-histories; a history without any dependency does not count. Every disagreement is printed with its seed, and
-makes the exit status 1.
+Each seed generates one history. The comparison continues until every model has seen `--histories` distinct
+histories, not counting those without a dependency. Each disagreement is printed with its seed, and makes the
+exit status 1.
 """
 
 from __future__ import annotations

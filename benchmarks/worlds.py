@@ -1,10 +1,10 @@
-"""How long a world takes for five nodes: up, cut, heal, kill, started again, down.
+"""Measure how long each world takes to start, partition, heal, kill, restart and stop five nodes.
 
     python benchmarks/worlds.py [--rounds=20] [--hosts=...] [WORLD...]
 
-"up" is from `open` until a small program on each node answers its client; "again" is that for one node after
-its kill. A cut is of the halves n1 n2 | n3 n4 n5, from the call of `Cluster.cut` to its return. What a world
-does once for a machine, as building an image or bringing the agent, happens before.
+"up" runs from `open` until a small program on each node responds to its client. "again" is the same for one
+node after a kill. "cut" separates n1 n2 | n3 n4 n5, and runs from the call of `Cluster.cut` to its return.
+One-time setup, such as building an image or copying the agent, is not timed.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ HALVES = [(a, b) for a in NODES for b in NODES if (a in NODES[:2]) != (b in NODE
 
 
 class Clock:
-    """Times what is awaited, by name."""
+    """A stopwatch that records lap times by name."""
 
     def __init__(self) -> None:
         self.milliseconds: defaultdict[str, list[float]] = defaultdict(list)

@@ -1,13 +1,14 @@
-"""How long it takes to read a million operations from a store, and to check that they are linearizable.
+"""Measure the time to read a million stored operations, and to check that they are linearizable.
 
     python benchmarks/zones.py [--operations 1000000] [--clients 100] [--seed 7]
 
-Prints a table, one row a history: keys, crash rate, whether it is linearizable; seconds to read it from JSON
-lines for the first time, and again from the columns that this left; to make its operations columns of
-registers, to check those by zones, and for the whole check with its evidence (the best of three each); the
-peak of memory so far; and the verdict. Loading the kernels is timed apart: from the cache on disk, or by
-compiling them if it is empty (`NUMBA_CACHE_DIR=$(mktemp -d)` makes it so). The histories are those of
-`_histories`.
+Prints one row per history from `_histories`, with its keys, its crash rate and whether it is linearizable.
+The times are for: the first read from JSON lines; a read from the cached columns; building the register
+columns; the zone check; and the whole check with evidence. All but the first are the best of three. The peak
+memory so far and the verdict follow.
+
+Loading the compiled code is timed separately. It comes from the disk cache, or is compiled if the cache is
+empty (`NUMBA_CACHE_DIR=$(mktemp -d)` forces that).
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ def main() -> None:
 
 
 def measured(path: Path, bad: bool) -> str:
-    """The right part of a row."""
+    """Time each step of checking the history, and return the measured cells of its row."""
     from splitbrain.checkers._common.register_columns import registers
     from splitbrain.checkers.linearizability._zones import zones_of
 
@@ -73,7 +74,7 @@ def measured(path: Path, bad: bool) -> str:
 
 
 def best(work: Callable[[], Any], repetitions: int = 3) -> tuple[float, Any]:
-    """The shortest time that it took, and its result."""
+    """Call `work` repeatedly, and return its shortest time and its result."""
     seconds = []
     result = None
     for _ in range(repetitions):

@@ -46,7 +46,7 @@ from .targets import TARGETS
 SLOW_SECONDS = 1.0
 HUNG_SECONDS = 20.0
 GROWTH_BLOCKS_MAX = 200_000
-"""Blocks of Python's allocator, from the first tenth of the inputs to the end. Bounded caches fill up."""
+"""The allowed growth in allocated blocks after the first tenth of the inputs. It lets bounded caches fill."""
 MEMORY_MB_MAX = 1024
 INPUT_BYTES_MAX = 4096
 
@@ -153,7 +153,7 @@ def _hung(number: int, frame: object) -> None:
 
 
 def fuzz(name: str, inputs: int, seed: int, folder: Path) -> bool:
-    """Returns whether the target had no findings."""
+    """Fuzz one target in a child process, and return whether it had no findings."""
     process = multiprocessing.get_context("fork").Process(
         target=lambda: Campaign(name, inputs, seed, folder).run()
     )

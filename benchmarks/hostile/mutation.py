@@ -21,7 +21,7 @@ FLOATS = (0.0, -1.5, 1e300, float("inf"), float("nan"))
 
 _SOURCE = "".join(path.read_text() for path in sorted(Path(impl.__file__).parent.glob("[fh]*/**/*.py")))
 WORDS = sorted(set(re.findall(r'"([A-Za-z_][\w-]{1,30})"', _SOURCE)))
-"""The dictionary: field names, parameters and verbs, as the sources of the features and of HTTP have them."""
+"""The fuzzing dictionary: field names, parameters and verbs from proconsul's feature and HTTP sources."""
 PARAMETERS = sorted(
     {
         word
@@ -39,7 +39,7 @@ class Mutator:
         """libFuzzer's own byte mutations."""
 
     def gossip(self, data: bytes) -> bytes:
-        """memberlist's dialect of msgpack. Its type bytes read as small integers."""
+        """Mutate a message in memberlist's dialect of msgpack. Its type bytes decode as small integers."""
         return self.msgpack(data, raw=True)
 
     def msgpack(self, data: bytes, raw: bool = False) -> bytes:

@@ -34,10 +34,10 @@ class Loop(asyncio.BaseEventLoop):
         self._selector = SimpleNamespace(select=lambda timeout: ())
 
     def _process_events(self, events: object) -> None:
-        """There is no I/O."""
+        """Do nothing, because the sandbox has no I/O."""
 
     def _write_to_self(self) -> None:
-        """There is no other thread."""
+        """Do nothing, because no other thread needs to wake the loop."""
 
     async def getaddrinfo(self, host: Any, *arguments: Any, **options: Any) -> Any:
         host.encode("idna")  # raises as the socket module does
@@ -100,7 +100,7 @@ class Disk:
         self._files.pop(name, None)
 
     async def sync(self, name: str) -> None:
-        """Nothing is ever lost."""
+        """Do nothing, because this disk never loses data."""
 
     async def replace(self, name: str, data: bytes) -> None:
         self._files[name] = bytearray(data)
@@ -119,7 +119,7 @@ class Socket(asyncio.Transport, asyncio.DatagramTransport):
         self.written += data
 
     def sendto(self, data: Any, addr: Any = None) -> None:
-        """The datagram is lost."""
+        """Discard the datagram."""
 
     def get_write_buffer_size(self) -> int:
         return 0
@@ -131,7 +131,7 @@ class Socket(asyncio.Transport, asyncio.DatagramTransport):
         self._closed = True
 
     def pause_reading(self) -> None:
-        """The attacker does not wait."""
+        """Ignore flow control, as a hostile peer would."""
 
     abort = close
     resume_reading = pause_reading

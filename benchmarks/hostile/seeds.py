@@ -32,7 +32,7 @@ MEMBERS = {"n1": TAGS, "n2": TAGS, "n2.dc2": serf_messages.encode_tags(_PEER | {
 
 
 class Maker:
-    """Values of any type that msgspec decodes."""
+    """A generator of random values for any type that msgspec can decode."""
 
     def __init__(self, chance: random.Random) -> None:
         self._chance = chance
@@ -182,7 +182,7 @@ WRITES: tuple[tuple[str, object], ...] = (
     ("PUT /v1/acl/role", {"Name": "web", **_GRANTS}),
     ("PUT /v1/acl/token", {"AccessorID": IDS[0], "SecretID": IDS[2], "ExpirationTTL": "1h", **_GRANTS}),
 )
-"""Every new server gets these, so that there is something to read."""
+"""The requests that populate each new server, so that reads have data to return."""
 _OTHER_WRITES: tuple[tuple[str, object], ...] = (
     ("PUT /v1/catalog/deregister", {"Node": "a", "ServiceID": "web", "CheckID": "c"}),
     (
@@ -242,7 +242,7 @@ def policies() -> Iterator[bytes]:
 
 
 def states() -> Iterator[bytes]:
-    """The rows of a snapshot, by table."""
+    """Yield the encoded rows of a snapshot, one table at a time."""
     maker = Maker(random.Random(1))
     for table in TABLES:
         if table is not snapshot.PARTS:

@@ -1,4 +1,4 @@
-"""The ways into a server, and the checks that a server must pass after hostile input."""
+"""The server's fuzz targets, and the audit that a server must pass after malformed input."""
 
 from __future__ import annotations
 
@@ -46,10 +46,11 @@ class Target:
     seeds: Callable[[], Iterator[bytes]]
     mutate: Callable[[Mutator, bytes], bytes] | None
     share: float
-    """Of all inputs, in percent. Targets whose inputs are cheap get more."""
+    """The percentage of all inputs that this target gets. Cheap targets get more."""
     settings: dict[str, Any] = field(default_factory=dict)
     lifetime: int | None = 5000
-    """Inputs until the server is audited and replaced: valid writes rightly make it grow."""
+    """The number of inputs after which the server is audited and replaced, because valid writes make it
+    grow."""
 
     def start(self) -> Sandbox:
         sandbox = Sandbox(**self.settings)
@@ -58,7 +59,8 @@ class Target:
         return sandbox
 
     def audit(self, sandbox: Sandbox) -> None:
-        """The server has released its connections, its state is consistent, and it starts from its disk."""
+        """Assert that the server has released its connections, has consistent state, and restarts from its
+        disk."""
         sandbox.wait(20)
         if len(sandbox.connections) > 100:  # the loop drops cancelled timers by the hundred
             gc.collect()
@@ -80,7 +82,7 @@ def stream(sandbox: Sandbox, data: bytes) -> bytes:
 
 
 def call(sandbox: Sandbox, data: bytes, kind: int = RPC) -> bytes:
-    """A msgpack array is sent as one frame, and anything else as it is."""
+    """Send the input to the RPC port. A msgpack array is framed first, and anything else is sent as it is."""
     if b"\x90" <= data[:1] <= b"\x9f":
         data = struct.pack(">BI", kind, len(data)) + data
     return sandbox.stream(SERVER, data)
@@ -98,7 +100,7 @@ def question(sandbox: Sandbox, data: bytes) -> None:
 
 
 def request(sandbox: Sandbox, data: bytes) -> bytes:
-    """An input in the short form of `seeds.request` gets a version and the right Content-Length."""
+    """Send an HTTP request. The short form of `seeds.request` first gets a version and a Content-Length."""
     head, short, body = data.partition(b"\n\n")
     if short:
         line, *headers = head.split(b"\n")
@@ -152,7 +154,7 @@ _ENTRANCES = (packet, stream, call, question, request)
 
 
 def outsider(sandbox: Sandbox, data: bytes) -> None:
-    """The first byte chooses the port."""
+    """Send the input without credentials, to the port that its first byte selects."""
     if data:
         _ENTRANCES[data[0] % len(_ENTRANCES)](sandbox, data[1:])
 

@@ -1,8 +1,8 @@
-// Checks one history with Porcupine and says what it found and how long that took, as a line of JSON.
+// Checks one history with Porcupine and prints the verdict and the time as a line of JSON.
 //
 //	porcupine register|kv FILE [SECONDS]
 //
-// FILE has an operation a line, fields apart by tabs, as sidebyside.py writes them:
+// FILE has one operation per line, with tab-separated fields, as sidebyside.py writes them:
 //
 //	register: kind (0 read, 1 write, 2 cas, 3 failed cas)  key  observed  written  start  finish
 //	kv:       kind (0 get, 1 put, 2 append)  key  value  start  finish
@@ -112,7 +112,7 @@ func main() {
 	})
 }
 
-// load gives the file's operations, those of each key together.
+// load returns the file's operations, grouped by key.
 func load(path string, parse func([]string) (interface{}, int)) [][]porcupine.Operation {
 	file, err := os.Open(path)
 	if err != nil {

@@ -1,14 +1,17 @@
-"""Side by side with Porcupine (github.com/anishathalye/porcupine), on the same histories, in one run.
+"""Compare the linearizability checker with Porcupine (github.com/anishathalye/porcupine).
 
     python benchmarks/porcupine/sidebyside.py [--quick] [--rows TEXT] [--time-limit 60] [--memory 8]
 
-Needs Go, which builds Porcupine with `main.go` (the module proxy must be reachable, once); where there is
-none, says so and does nothing. Each row is a history of `_histories`, or with SPLITBRAIN_HISTORIES of
-Porcupine's own test data. On the left ours, on the right Porcupine's: seconds to the verdict (the median of
-three, or one if that took over ten seconds; reading and loading kernels are not counted), the peak of memory
-of the process, and the verdict; last, how many times ours is faster, and seconds of ours when it also shows
-what is wrong (Porcupine does not). Both run one after another in processes of their own. What takes longer
-than the time limit or more memory (GB) than allowed is stopped: "time", "memory".
+Needs Go to build `main.go`, and access to the module proxy on the first run. Without Go, it prints a note and
+exits. Each row is a history from `_histories`, or from Porcupine's test data if SPLITBRAIN_HISTORIES is set.
+
+The left columns are splitbrain's, and the right ones Porcupine's: the seconds to the verdict, the process's
+peak memory, and the verdict. A time is the median of three runs, or one run if that took over ten seconds. It
+excludes reading the history and loading compiled code. The last columns are splitbrain's speedup, and its
+time when it also produces evidence, which Porcupine does not.
+
+The checkers run one after the other, in separate processes. One that exceeds the time limit or the memory
+limit (in GB) is stopped, and shows "time" or "memory".
 """
 
 from __future__ import annotations
@@ -46,11 +49,11 @@ LABEL = 58
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """One row."""
+    """One history to check, which is one row of the table."""
 
     name: str
     model: str
-    """"register" or "kv"."""
+    """Either "register" or "kv"."""
     failed_cas: FailedCas
     kind: Kind | None = None
     path: Path | None = None
@@ -58,7 +61,7 @@ class Case:
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """What a check took."""
+    """The verdict, time and peak memory of one check."""
 
     verdict: str
     seconds: float = math.nan
@@ -94,7 +97,7 @@ def main() -> None:
 
 
 def built(folder: Path) -> Path | None:
-    """Porcupine as a program; None, and a word, where it cannot be built."""
+    """Build the Porcupine program, and return its path. If that fails, print why and return None."""
     if shutil.which("go") is None:
         print("skipped: there is no Go here to build Porcupine with (https://go.dev/dl)")
         return None
@@ -107,7 +110,7 @@ def built(folder: Path) -> Path | None:
 
 
 def cases(quick: bool) -> Iterator[Case]:
-    """All rows."""
+    """Yield the case of each row."""
     data = os.environ.get("SPLITBRAIN_HISTORIES")
     if data:
         yield from own_data(Path(data) / "porcupine", quick)
@@ -134,7 +137,7 @@ def generated(kind: Kind, failed_cas: FailedCas) -> Case:
 
 
 def own_data(folder: Path, quick: bool) -> Iterator[Case]:
-    """Porcupine's test data."""
+    """Yield a case for each history in Porcupine's test data."""
     for path in sorted((folder / "jepsen").glob("*.log"))[:: 10 if quick else 1]:
         if path.stat().st_size:
             yield Case(f"own: {path.name}", "register", "observed", path=path)
@@ -143,7 +146,7 @@ def own_data(folder: Path, quick: bool) -> Iterator[Case]:
 
 
 def row(case: Case, folder: Path, porcupine: Path, limit: float, memory: float) -> None:
-    """Check one history with both, and print what it took."""
+    """Check one history with both checkers, and print its row."""
     table = folder / "operations.tsv"
     path = case.path
     recorded = read(path) if path is not None else history(generate(case.kind or Kind(0)))
@@ -166,7 +169,7 @@ def row(case: Case, folder: Path, porcupine: Path, limit: float, memory: float) 
 
 
 def operations(columns: Registers) -> Iterator[str]:
-    """Operations on registers, as main.go reads them."""
+    """Yield the operations of a register history as input lines for main.go."""
     observed = np.where(columns.observed < columns.keys, -1, columns.observed)
     finish = np.where(columns.finish < columns.horizon, columns.finish, -1)
     table = (columns.kind, columns.key, observed, columns.written, columns.start, finish)
@@ -175,7 +178,7 @@ def operations(columns: Registers) -> Iterator[str]:
 
 
 def strings(recorded: History) -> Iterator[str]:
-    """Operations on strings, as main.go reads them."""
+    """Yield the operations of a key-value history as input lines for main.go."""
     rows = recorded.operations
     kinds = {"get": 0, "put": 1, "append": 2}
     arguments, results = recorded.arguments(rows), recorded.results(rows)
@@ -187,7 +190,7 @@ def strings(recorded: History) -> Iterator[str]:
 
 
 def measured(command: list[str], limit: float, memory: float, repetitions: int) -> Cost:
-    """Run the program, which prints its verdict and seconds, so many times unless that takes long."""
+    """Run a checker's command `repetitions` times, or once if it is slow, and return its median cost."""
     seconds: list[float] = []
     peak = 0
     said: dict[str, Any] = {}
@@ -213,16 +216,16 @@ def measured(command: list[str], limit: float, memory: float, repetitions: int) 
 
 
 def resident(pid: int) -> int:
-    """Megabytes that the process holds."""
+    """Return the process's resident memory in megabytes."""
     try:
         return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") >> 20
     except (OSError, IndexError):
-        return 0  # it is over
+        return 0  # the process has exited
 
 
 def ours(path: str, model: str, failed_cas: FailedCas, limit: str) -> dict[str, Any]:
-    """Check the history in this process."""
-    for values in (0, 3):  # the kernels
+    """Check the history with splitbrain in this process, and return the verdict and the times."""
+    for values in (0, 3):  # load the compiled code
         Linearizable(failed_cas="observed").check(history(generate(Kind(300, cas=0.2, values=values))))
     recorded = read(Path(path))
     took: dict[int, list[float]] = {0: [], 5: []}

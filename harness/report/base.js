@@ -1,12 +1,12 @@
 "use strict";
-// What all pages do: a command is copied by the button beside it.
+// Shared by all pages: the button beside a command copies it.
 (() => {
   async function copy(button) {
     const code = button.closest(".command").querySelector("code");
     try {
       await navigator.clipboard.writeText(code.textContent);
     } catch {
-      getSelection().selectAllChildren(code);  // no clipboard for this page: ready for Ctrl-C
+      getSelection().selectAllChildren(code);  // no clipboard access, so select the text for Ctrl-C
       button.textContent = "Selected";
       return;
     }

@@ -8,14 +8,14 @@
   const OK = 1, FAIL = 2;  // codes of History.type; INFO (3) and OPEN (4) are both drawn as info
   const WORDS = ["ok", "fail", "info"];
   const BORDER_LEFT = 84, BORDER_RIGHT = 14;
-  const WIDE = 3;  // pixels from which on a bar is a thing of its own
+  const WIDE = 3;  // bars narrower than this many pixels may be merged
   const POINTS_MAX = 3000;  // more points of one outcome than this are drawn as their density
 
   const page = document.documentElement;
   const $ = (selector) => document.querySelector(selector);
   const all = (selector) => [...document.querySelectorAll(selector)];
   const colour = (name) => getComputedStyle(page).getPropertyValue(`--${name}`).trim();
-  const rest = () => new Promise((done) => setTimeout(done));  // let the browser paint and answer
+  const rest = () => new Promise((done) => setTimeout(done));  // let the browser paint and handle input
   const idle = () => new Promise((done) =>
     "requestIdleCallback" in window ? requestIdleCallback(done, {timeout: 100}) : setTimeout(done, 1));
 
@@ -97,8 +97,8 @@
   const visible = (i) =>
     operations.end[i] >= span.start && operations.start[i] <= span.end && shownFs.has(operations.f[i]);
 
-  // Points, with a marker per function. An outcome with more of them than anybody could point at becomes a
-  // picture of their density, in which even a single one is seen. Offending ones are always points.
+  // Points, with a marker per function. An outcome with more than POINTS_MAX points is drawn as a density
+  // image, in which a single point is still visible. Offending operations are always points.
   function drawLatency(plot) {
     const {start, end, f, offending, markers} = operations;
     const [pixel, width] = pixels("latency"), height = 256;
@@ -142,7 +142,7 @@
     fill(plot, "latency-offence", offences);
   }
 
-  // Bars: neighbours of one row and outcome that are narrow and closer than a pixel become one.
+  // Draws the bars. Narrow bars with the same row and outcome are merged if they are less than a pixel apart.
   function drawTimeline(plot) {
     const {start, end, row, rows, offending, text} = operations;
     const [pixel] = pixels("timeline");
@@ -190,7 +190,7 @@
     fill(plot, "timeline-words", words);
   }
 
-  // A fault's words, where they fit into its stretch.
+  // Shortens each fault's label to fit its interval.
   function drawFaults(plot) {
     const [pixel] = pixels("faults");
     for (const source of new Set(plot.renderers.map((renderer) => renderer.data_source))) {
@@ -300,7 +300,7 @@
 
   // --- pictures of evidence ------------------------------------------------------------------------------
 
-  // The note below a picture tells of what the pointer or the focus is on; arrow keys go on to the next one.
+  // The note below a picture describes the hovered or focused element. Arrow keys move the focus.
   function readNotes(picture) {
     const things = [...picture.querySelectorAll("[data-note]")], note = picture.nextElementSibling;
     if (!things.length) return;
@@ -417,6 +417,6 @@
     $("#about").before(told);
     console.error(error);
   });
-  // For tests, and for whoever reads a report in the console.
+  // Exposed for tests, and for use in the browser's console.
   window.report = {drawn, act, get span() { return span; }, get plots() { return plots; }};
 })();

@@ -1,19 +1,19 @@
 "use strict";
-// Draws what nodes did, step by step: a lane for each, messages between them, and what everybody knows now.
+// Draws the protocol view: a lane for each node, the messages between them, and each node's current state.
 //
-// Moments have their order and not their distances: much happens in a millisecond, and then nothing for a second.
-// Only what is near the step that is looked at is drawn.
+// The time axis is not to scale, because much can happen in a millisecond, and then nothing for a second.
+// Only the steps near the selected one are drawn.
 window.drawProtocol = ({nodes, steps, faults, broken, why, evidence, messages, looked_into: lookedInto}) => {
   const $ = (selector) => document.querySelector(`#protocol ${selector}`);
   const SVG = "http://www.w3.org/2000/svg";
   const LANE = innerWidth < 640 ? 44 : 58, LEFT = 64, TERMS = 8, BAR = 15;
-  const UNDER_WAY = 0.3;  // seconds: what was sent so shortly before the end may not have been lost
+  const UNDER_WAY = 0.3;  // seconds; a message sent this close to the end may still be in flight
   const BAND = {leader: 20, candidate: 12, "pre-candidate": 8, follower: 4};
   const BELIEF = {joined: "alive", cleared: "alive", updated: "alive"};
   const bars = rows();
   const TOP = 30 + bars * BAR;
   const NEAR = 6;  // rows of the transcript before and after the chosen message
-  // Of somebody's own program only the messages are known. Its clients share a lane, and each service has one.
+  // For a user's own program, only the messages are known. Its clients share a lane, and each service has one.
   const laneOf = (name) => /^c\d+$/.test(name) ? "clients" : name;
   const lanes = messages ? [...new Set(["clients", ...nodes, ...steps.map((step) => laneOf(step.to))])] : nodes;
   const lane = new Map(lanes.map((node, i) => [node, TOP + i * LANE]));
@@ -27,10 +27,10 @@ window.drawProtocol = ({nodes, steps, faults, broken, why, evidence, messages, l
       ? " A box is a log entry: its term is inside, its index on top. It has a frame once the server knows that it is committed." : ""}`,
     gossip: "Each row of the table shows what one member believes of the others.",
   };
-  let shown, moments, places, at = 0;  // of the view: steps, their times in order, where these are drawn
+  let shown, moments, places, at = 0;  // the view's steps, their sorted times, and the x of each time
   let tale = [];  // the story's events
 
-  // Faults that last at the same time are written below each other. Returns how many such rows there are.
+  // Assigns overlapping faults to separate rows, and returns the number of rows.
   function rows() {
     const free = [];
     for (const fault of faults) {
@@ -56,14 +56,14 @@ window.drawProtocol = ({nodes, steps, faults, broken, why, evidence, messages, l
   }
 
   const end = steps.at(-1).at;
-  // A real network is quick, and a shrunk run is short: there a message that a fault met was lost.
+  // A real network is fast, and a shrunk run is short. There, a message that met a fault counts as lost.
   const inFault = (step) => messages && faults.some((fault) => fault.start <= step.at && step.at <= fault.end);
   const fate = (step) => step.arrived !== undefined ? "arrived" : step.at > end - UNDER_WAY && !inFault(step) ? "under way" : "lost";
   const time = (seconds) => `${seconds.toFixed(3)} s`;
   const shortened = (text, room) => text.length <= room ? text : room < 4 ? "" : `${text.slice(0, room - 1)}…`;
   const termClass = (term) => `term term-${term % TERMS}`;
 
-  // --- where things are
+  // --- layout
 
   function choose(view) {
     const before = shown?.[at]?.at;
@@ -90,20 +90,20 @@ window.drawProtocol = ({nodes, steps, faults, broken, why, evidence, messages, l
     if (opening) tell(opening); else go(stepAt(before ?? (messages ? 0 : Infinity)));
   }
 
-  // What a reader should see first. Gossip is judged long after the mistake, when nothing is left to see.
+  // Chooses the step to show first. Gossip is checked long after the error, when nothing is left to see.
   function mainEvent(view) {
     const first = (has) => tale.find((event) => event.at >= 0 && has(event));
     return (view === "gossip" && first((event) => event.mistake)) || tale.find((event) => event.tone === "broken")
       || first((event) => event.rare) || first((event) => event.why);
   }
 
-  // The last step up to a time. The history's events are answers that have reached their clients.
+  // Finds the last step up to a time. The history's events are responses that have reached their clients.
   function stepAt(seconds, isAnswer) {
     const answered = (step) => laneOf(step.to) === "clients" && step.arrived <= seconds;
     return shown.findLastIndex(messages && isAnswer ? answered : (step) => step.at <= seconds);
   }
 
-  // The messages that have all these words, and the replies to them. A number has to match as a whole.
+  // Selects the messages that contain all these words, and their replies. A number must match exactly.
   function matching(text) {
     const escaped = text.split(/[\s,]+/).filter(Boolean).map((word) => word.replace(/\W/g, "\\$&"));
     const wanted = escaped.map((word) => new RegExp(`(?<!\\d)${word}${/\d$/.test(word) ? "(?!\\d)" : ""}`));
@@ -116,7 +116,7 @@ window.drawProtocol = ({nodes, steps, faults, broken, why, evidence, messages, l
     });
   }
 
-  // Of any time, also one between two moments.
+  // Returns the x of any time, including a time between two steps.
   function place(seconds) {
     let low = 0, high = moments.length;
     while (low < high) {
@@ -159,7 +159,7 @@ window.drawProtocol = ({nodes, steps, faults, broken, why, evidence, messages, l
     svg.replaceChildren(...parts);
   }
 
-  // What each server is: the more it has to say, the thicker, in the colour of its term.
+  // Draws each server's role in the colour of its term. A higher role has a thicker line.
   function bands(x, width, right) {
     const found = [], open = new Map();
     const close = (node, until) => {
@@ -202,14 +202,14 @@ window.drawProtocol = ({nodes, steps, faults, broken, why, evidence, messages, l
     return arrow;
   }
 
-  // Along the line, and no longer than the line.
+  // Draws a label along a message's line, cut to the line's length.
   function label(text, [x1, y1], [x2, y2]) {
     const turn = `translate(${(x1 + x2) / 2} ${(y1 + y2) / 2}) rotate(${Math.atan2(y2 - y1, x2 - x1) * 180 / Math.PI})`;
     const room = Math.max(6, Math.floor(Math.hypot(x2 - x1, y2 - y1) / 6));
     return make("text", {transform: turn, y: -3, "text-anchor": "middle"}, shortened(text, room));
   }
 
-  // --- what is known now
+  // --- the nodes' state at the selected step
 
   function now() {
     const known = new Map();
@@ -269,7 +269,7 @@ window.drawProtocol = ({nodes, steps, faults, broken, why, evidence, messages, l
     }
   }
 
-  // Whether a leader has another entry there than a server of its term or an earlier one has committed.
+  // Whether a leader's entry conflicts with one that a server committed in the same or an earlier term.
   function conflicts(states, index) {
     const differ = (...both) => both.every((one) => logOf(one).has(index)) && logOf(both[0]).get(index) !== logOf(both[1]).get(index);
     return states.some((leader) => leader.role === "leader"
@@ -320,7 +320,7 @@ window.drawProtocol = ({nodes, steps, faults, broken, why, evidence, messages, l
     if (messages) transcript(); else now();
   }
 
-  // --- the story in short: who led, what was lost, what was done to them
+  // --- the summary: leaders, lost entries and faults
 
   function tell(event) {
     go(stepAt(event.at, event.tone !== "done"), event);
@@ -333,7 +333,7 @@ window.drawProtocol = ({nodes, steps, faults, broken, why, evidence, messages, l
     const led = new Set(shown.filter((step) => step.role === "leader").map((step) => step.term));
     const lastTerm = shown.reduce((most, step) => Math.max(most, step.term ?? 0), 0);
     for (const step of shown) {
-      const told = faults.some((fault) => Math.abs(fault.start - step.at) < 0.05);  // that says it already
+      const told = faults.some((fault) => Math.abs(fault.start - step.at) < 0.05);  // the fault's own event covers it
       if (step.ended && !told && step.at < end) found.push({at: step.at, text: `${step.node} ends`, tone: "done"});
       if (step.member) found.push(...rumour(step, suspected));
       if (!step.role) continue;
@@ -405,7 +405,7 @@ window.drawProtocol = ({nodes, steps, faults, broken, why, evidence, messages, l
     ];
   }
 
-  // The first entry that a server had, and has no more.
+  // Finds the first log entry that a server has lost.
   function overwritten(old, step) {
     const had = logOf(old), has = logOf(step), first = (step.last ?? 0) - (step.terms?.length ?? 0) + 1;
     for (const [index, term] of had) if (index >= first && has.get(index) !== term) return {index, term};
