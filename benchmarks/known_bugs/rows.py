@@ -78,7 +78,7 @@ ROWS = (
     _row(9, "A linearizable read is stale", f"{_ETCD}/issues/20418",
          "etcd 3.4.23 3.5.30", "(linearizable|revisions)/stale-read"),
     _row(10, "Two conditional writes both succeed", f"{_NATS}/issues/4320",
-         "nats 2.9.10 2.9.25", "linearizable/", "--workload=register"),
+         "nats 2.9.10 2.9.25", "linearizable/(lost-update|stale-read: [^,]* replaced )"),
     _row(11, "A stream vanishes after kills", f"{_NATS}/issues/6888",
          "nats 2.10.22 2.10.23", "stream/vanished", "kill"),
     _row(12, "Replicas differ after a peer is removed", f"{_NATS}/pull/6456",
