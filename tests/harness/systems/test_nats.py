@@ -157,6 +157,13 @@ def test_no_replica_is_removed_while_another_lags(monkeypatch, operation):
 @pytest.mark.nightly
 def test_a_real_stream_is_read_back_from_every_server(tmp_path):
     options = "--system=nats --workload=stream --nemesis=maintenance:backup --nodes=3 --time-limit=4"
-    command = [sys.executable, "-m", "splitbrain", "test", *options.split(), f"--store={tmp_path}"]
+    command = [
+        sys.executable,
+        "-m",
+        "splitbrain.harness.cli",
+        "test",
+        *options.split(),
+        f"--store={tmp_path}",
+    ]
     subprocess.run(command, check=True, capture_output=True)
     assert "on n1, n2, n3 missed none" in (tmp_path / "latest" / "verdicts.json").read_text()
