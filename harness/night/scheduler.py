@@ -17,6 +17,7 @@ Rules
 
 from __future__ import annotations
 
+import io
 import itertools
 import selectors
 import shutil
@@ -26,6 +27,7 @@ from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TextIO
 
 from splitbrain.harness import index, store
 from splitbrain.harness.night import plan
@@ -99,6 +101,7 @@ class Conductor:
         for entry in self.record.entries:
             if entry.state in ("running", "interrupted"):  # when the night was
                 entry.state, entry.reason, entry.tried = "planned", "", 0
+        terminal: TextIO = sys.stdout
         try:
             while self._begin():
                 yield from self._hear()
@@ -108,10 +111,13 @@ class Conductor:
                     yield entry
             self.record.finished = store.now()
             self._save()
+        except StoreError:
+            terminal = io.StringIO()  # the index would fail for the same reason, and say so again
+            raise
         finally:
             self._end()
             self._keeper.close()
-            index.refresh(self._root, sys.stdout)  # it tells of what was planned, too
+            index.refresh(self._root, terminal)  # it tells of what was planned, too
 
     def left(self) -> float:
         """Seconds until the night is over."""
