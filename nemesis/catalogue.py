@@ -20,7 +20,7 @@ from splitbrain.nemesis.upgrade import upgrade
 
 
 def registry() -> Mapping[str, Factory]:
-    """Every package by name, in the order in which their final generators heal."""
+    """Return the factory of each nemesis by name, in the order in which the faults are healed."""
     return {
         "partition": partition,
         "network": network,
@@ -38,6 +38,8 @@ def registry() -> Mapping[str, Factory]:
 
 
 def beyond() -> Mapping[str, Factory]:
-    """Packages of which no system can promise to come back, so that only safety is judged. They are had by
-    their names, and are no part of `all`."""
+    """Return the faults that no system promises to recover from, so that only safety is checked.
+
+    `--nemesis=all` does not include them.
+    """
     return {"broken-disk": broken_disk, "memory": memory, "descriptors": descriptors}

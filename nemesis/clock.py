@@ -1,8 +1,8 @@
-"""Clocks that are wrong: `clock`.
+"""`clock`: makes the nodes' clocks wrong.
 
-A simulated node's wall clock jumps, while its monotonic clock runs fast or slow. That of a real node jumps,
-or drifts away, or jumps there and back all the time (a strobe): one of these each time. Its offset is read
-once a second, from outside, and called `check-offsets` as in Jepsen.
+In the simulator, a node's wall clock jumps and its monotonic clock runs fast or slow. On a real node, each
+fault is a jump, a drift, or a strobe (rapid jumps back and forth). The offset is measured once a second from
+outside, in an operation called `check-offsets` as in Jepsen.
 """
 
 from __future__ import annotations
@@ -22,28 +22,29 @@ from splitbrain.nemesis import targets
 from splitbrain.nemesis.schedule import Timing, faults
 
 RATES = (0.85, 1.15)
-"""How fast clocks run: within what a leader's lease allows for (half a heartbeat timeout)."""
+"""The range of a clock's speed. It stays within what a leader's lease tolerates: half a heartbeat timeout."""
 
 OFFSETS = (0.1, 3.0, 3600.0, -0.1, -3.0, -3600.0)
-"""Seconds that wall clocks are off."""
+"""The offsets of a wall clock, in seconds."""
 
 DRIFTS = (0.5, 0.05, -0.05, -0.5)
-"""Seconds that they go off further in each second."""
+"""The seconds that a drifting clock gains each second."""
 
 PERIODS = (0.001, 0.03, 1.0)
 """Seconds between two jumps of a strobe."""
 
 KINDS = {"jump": "clock offset", "drift": "clock drift", "strobe": "clock strobe"}
-"""What may be wrong with a real node's clock, and what its world must be able to do for it."""
+"""The capability that a world needs for each kind of clock fault on real nodes."""
 
 _TARGETS = ("one", "majority", "all")
 
 
 class Clock:
-    """The nemesis: `start-clock` sets clocks off on a target's nodes, `stop-clock` sets all right.
+    """The nemesis for clock faults. `start-clock` skews the target's clocks, and `stop-clock` resets all
+    clocks.
 
-    A target may be followed by one of `KINDS`. `check-offsets` reads the clocks that have been off.
-    Belongs to one run: it remembers which these are.
+    The value of a start is a target, or [target, one of `KINDS`]. `check-offsets` measures every clock that
+    was ever skewed, so an instance serves one run.
     """
 
     fs = frozenset({"start-clock", "stop-clock", CHECK_OFFSETS})
@@ -72,11 +73,11 @@ class Clock:
         return {"clocks": {node: _told(skew) for node, skew in skews.items()}, **note}
 
     async def _offsets(self, environment: Environment) -> dict[str, float]:
-        """By how many seconds each is off; without those that do not run, or are paused."""
+        """Return the offset in seconds of each clock that was skewed, except on dead and paused nodes."""
         found = {}
         for node in environment.cluster.nodes:
             if node in self._touched:
-                with suppress(InjectionError):  # its machine is gone, and the run tells that
+                with suppress(InjectionError):  # the node's host is lost, which the run reports
                     offset = await environment.cluster.read_clock(node)
                     if offset is not None:
                         found[node] = round(offset, 6)
@@ -96,12 +97,12 @@ def _drawn(random: Random, kind: str | None, able: frozenset[str]) -> Skew:
 
 
 def _told(skew: Skew) -> dict[str, float]:
-    """What the history says of it: offset and rate, and whatever else is wrong."""
+    """Return a skew as the history records it: offset, rate, and any other field that is not zero."""
     return {name: value for name, value in asdict(skew).items() if value or name in ("offset", "rate")}
 
 
 def clock(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Clocks that are wrong, over the time limit; all are right at the end of each."""
+    """Return the package of clock faults."""
     kinds = [kind for kind, capability in KINDS.items() if capability in able]
     specifications: Sequence[Any] = [[target, kind] for kind in kinds for target in _TARGETS]
     if "clock rate" in able and not KINDS.keys() & set(timing.targets):

@@ -20,7 +20,8 @@ from splitbrain.nemesis.schedule import Timing
 RUN_CAPABILITIES = {
     "upgrade": "upgrade anything: say to what, --upgrade-to=PROGRAM or --upgrade-to=NAME=VALUE"
 }
-"""What a run can do only if it is told how. `all` does without it."""
+"""The capabilities that come from a run's options, each with the advice for a run that lacks it.
+`--nemesis=all` silently leaves their faults out."""
 
 
 def draw(name: str, factory: Factory, nodes: int, timing: Timing, seed: int, able: frozenset[str]) -> Package:
@@ -31,7 +32,8 @@ def draw(name: str, factory: Factory, nodes: int, timing: Timing, seed: int, abl
 
 
 def incapable(lacking: frozenset[str], forbidden: Mapping[str, str]) -> str:
-    """What a world cannot do, and a system's adapter, in words; and why, where somebody could change it."""
+    """Return a message that names the missing capabilities, with the remedies that `forbidden` has for
+    them."""
     both = (("the world", CAPABILITIES), ("the system's adapter", ABILITIES), ("this run", RUN_CAPABILITIES))
     parts = [
         f"{who} cannot {' or '.join(can[name] for name in sorted(lacking & can.keys()))}"
@@ -44,7 +46,7 @@ def incapable(lacking: frozenset[str], forbidden: Mapping[str, str]) -> str:
 def compose(
     packages: Sequence[Package], *, name: str, skipped: Mapping[str, str], moment: str = ""
 ) -> Package:
-    """One package that does what all of them do, each at its own times; they heal in the order given."""
+    """Combine packages into one. Each keeps its own schedule, and they are healed in the given order."""
     cores = [package.core for package in packages if package.core is not None]
     whole = Package(
         name=name,
@@ -63,7 +65,7 @@ def compose(
 
 
 class Composed:
-    """Sends each operation to the nemesis that understands its function."""
+    """A nemesis that passes each operation to the nemesis that handles its function."""
 
     def __init__(self, nemeses: Sequence[Nemesis]) -> None:
         self._by_f = {f: nemesis for nemesis in nemeses for f in nemesis.fs}
@@ -78,4 +80,4 @@ class Composed:
 
 
 NONE = compose([], name="none", skipped={})
-"""No faults."""
+"""The package without any fault."""

@@ -1,11 +1,12 @@
-"""Crash points: the power goes exactly when a kind of record is written and not safe, or safe and unknown, or
-known and what waited for it just sent.
+"""`crash-point`: cuts a node's power at one step of persisting a record.
 
-Chance hits such moments once in thousands of runs; a trap hits them every time. A node that fell into one
-boots again a moment later, while what it did or forgot still matters to the others, and traps stay set for a
-while. Setting traps for votes also kills the leader, since nobody votes without a reason; it may stay away
-for longer than the election takes. And whoever is elected while voters fall may be killed before they are
-back, so that their disks alone know of the vote.
+The steps are: after the write, after the fsync, and after the messages that waited for the fsync are sent. A
+random power cut hits such a step once in thousands of runs.
+
+A crashed node restarts a moment later, while what it has forgotten still matters to the others. A crash point
+for votes also kills the leader, to cause an election, and the leader may stay down until the election is
+over. The new leader may be killed too before the crashed voters are back, so that only their disks know of
+the vote.
 """
 
 from __future__ import annotations
@@ -33,25 +34,25 @@ would itself fall with its own vote, before it asks. Writers: the leader and hal
 the same entry. Whoever knows better dies before they are back."""
 
 BOOT_SECONDS = (0.02, 0.6)
-"""How long a node that fell into a trap is away: less than an election takes, or a little more."""
+"""The range of a crashed node's downtime: shorter than an election, or a little longer."""
 
 ABSENCE_SECONDS = (1.5, 4.0)
-"""How long a leader is away that is to miss the election of its successor."""
+"""The range of the downtime of a leader that is to miss its successor's election."""
 
 
 class CrashPoint:
-    """The nemesis: `start-crash-point` with [target, step, record] as its value, and `stop-crash-point`.
+    """The nemesis for crash points. The value of `start-crash-point` is [target, step, record].
 
-    Belongs to one run: it remembers the traps that are set.
+    An instance remembers the crash points that are set, so it serves one run.
     """
 
     fs = frozenset({"start-crash-point", "stop-crash-point"})
 
     def __init__(self) -> None:
         self._boots: dict[asyncio.Task[None], bool] = {}
-        """Of nodes that are away; whether they are being started already."""
+        """The pending restart of each crashed node, and whether that restart has begun."""
         self._fell: set[str] = set()
-        """Into the traps that are set."""
+        """The nodes that have reached the current crash points."""
         self._failed: str | None = None
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
@@ -59,7 +60,7 @@ class CrashPoint:
             return await self._stop(environment)
         plan = await _plan(environment, operation.value)
         plan |= await targets.unwritten(environment, plan["nodes"])
-        if plan["record"] == "any":  # the next flush is to be of a vote, and not of what the leader sent
+        if plan["record"] == "any":  # so that the next flush is of a vote, and not of the leader's entries
             await self._kill_leader(environment, plan)
         for node in plan["nodes"]:
             if environment.cluster.running(node):
@@ -84,7 +85,7 @@ class CrashPoint:
     def _start_later(
         self, environment: Environment, node: str, delay: float, plan: Mapping[str, Any]
     ) -> None:
-        """Start the node again after so many seconds, perhaps with its trap set once more."""
+        """Restart the node after `delay` seconds, and set its crash point again if the plan says so."""
 
         async def start() -> None:
             await asyncio.sleep(delay)
@@ -96,16 +97,16 @@ class CrashPoint:
                 return
             self._boots[task] = True
             await environment.start(node)
-            # It may have ended at once, as the world reports then.
+            # The process may have exited at once, which the world reports.
             if plan["again"] and node in plan["nodes"] and cluster.running(node):
                 await self._set(environment, node, plan)
             if plan.get("target") == VOTERS and plan["leader"] not in environment.taken:
-                await environment.start(plan["leader"])  # or there is no majority to elect another one
+                await environment.start(plan["leader"])  # otherwise no majority could elect a leader
 
         def started(task: asyncio.Task[None]) -> None:
             self._boots.pop(task, None)
             error = None if task.cancelled() else task.exception()
-            if error is not None:  # whatever it is: a node that was to be there is not
+            if error is not None:  # any error means that the node is not running as recorded
                 self._failed = str(error) if isinstance(error, SetupError) else raised(error)
 
         task = asyncio.get_running_loop().create_task(start())
@@ -114,7 +115,7 @@ class CrashPoint:
 
     async def _stop(self, environment: Environment) -> Any:
         for task, starting in list(self._boots.items()):
-            if starting:  # half a start would be in the way of the next
+            if starting:  # a cancelled start would obstruct the next one
                 await asyncio.wait([task])
             else:
                 task.cancel()
@@ -128,7 +129,8 @@ class CrashPoint:
 
 
 async def _knowing(environment: Environment, plan: Mapping[str, Any]) -> list[str]:
-    """Who knows what those who fell may have forgotten: whoever they voted for, or all others."""
+    """Return the nodes that know what the crashed nodes may have lost: the new leader, or all other
+    servers."""
     away = [node for node in (*plan["nodes"], plan.get("leader")) if node is not None]
     home = environment.options.home(away[0]) if away else environment.options
     if plan["record"] != "any":
@@ -138,7 +140,7 @@ async def _knowing(environment: Environment, plan: Mapping[str, Any]) -> list[st
 
 
 async def _plan(environment: Environment, given: Any) -> dict[str, Any]:
-    """Everything that is decided of these traps: as given, or drawn."""
+    """Return all parameters of a crash point fault. They are drawn, unless `given` has them already."""
     if isinstance(given, Mapping):
         return dict(given)
     target, step, record = given
@@ -170,14 +172,14 @@ async def _plan(environment: Environment, given: Any) -> dict[str, Any]:
 
 
 def crash_point(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Traps for every kind of record and step, over the time limit."""
+    """Return the package of crash points, for every kind of record and every step."""
     specifications = [
         [target, step, record]
         for record in RECORDS
         for step in STEPS
         for target in ("majority", "all", "one")
     ]
-    # Votes and entries are what most depends on.
+    # Safety depends most on votes and entries, so they are drawn more often.
     specifications += [
         [target, step, record]
         for record, step in (("vote", "written"), ("vote", "sent"), ("term", "sent"), ("entries", "written"))

@@ -36,24 +36,25 @@ from splitbrain.nemesis.schedule import Timing, faults
 
 
 class Nemesis(ABC):
-    """One kind of fault. Belongs to one run."""
+    """The base class of a user's own kind of fault. Each run creates one instance."""
 
     targets: Sequence[str] = nodes_of.PROCESS_TARGETS
-    """Whom it hits, each in turn: leader, one, minority, majority, all."""
+    """The targets that the fault hits in turn: any of leader, one, minority, majority and all."""
     needs: frozenset[str] = frozenset()
-    """What the world must be able to do (`splitbrain.harness.worlds.CAPABILITIES`)."""
+    """The capabilities that the world must have (`splitbrain.harness.worlds.CAPABILITIES`)."""
 
     @abstractmethod
     async def start(self, cluster: Cluster, nodes: Sequence[str]) -> object:
-        """Do it to these nodes, which run. What is returned is told by the history, if it is JSON."""
+        """Inject the fault on these running nodes. The history records the result, if it is a JSON value."""
 
     @abstractmethod
     async def stop(self, cluster: Cluster, nodes: Sequence[str]) -> None:
-        """Undo it on these nodes, all that it was done to; some may not run. Called once more at the end."""
+        """Undo the fault on all nodes that it has hit. Some may be down. The final heal calls this once
+        more."""
 
 
 class _Adapted:
-    """What the harness calls."""
+    """Adapts a user's `Nemesis` to the harness's interface, `harness.test.Nemesis`."""
 
     def __init__(self, own: Nemesis, name: str) -> None:
         self.fs = frozenset({f"start-{name}", f"stop-{name}"})
@@ -75,7 +76,7 @@ class _Adapted:
 
 
 class _Told(Nemesis):
-    """Stands for a stranger's, where a run is only judged."""
+    """A placeholder for a user's nemesis in a stored run that is only checked."""
 
     async def start(self, cluster: Cluster, nodes: Sequence[str]) -> object:
         raise NotImplementedError
@@ -85,13 +86,13 @@ class _Told(Nemesis):
 
 
 def factory(name: str, told: bool) -> Factory:
-    """Of the class that is named so, which is not imported if it is `told`. Raises NemesisError."""
+    """Return the factory for the class `name`. If `told`, the class is not imported. Raises NemesisError."""
     try:
         own: Nemesis = _Told() if told else registry.find("nemesis", name, {}, Nemesis)
     except registry.UnknownName as error:
         raise NemesisError(str(error)) from error
     kind = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", name.rpartition(":")[2]).lower()
-    if kind in KINDS:  # or checkers would take it for the built-in fault
+    if kind in KINDS:  # otherwise checkers would take it for the built-in fault
         kind = f"own-{kind}"
 
     def package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:

@@ -1,4 +1,4 @@
-"""Disks that are slow (`disk`), and those that fill up, fail or rot (`broken-disk`)."""
+"""`disk` makes disks slow. `broken-disk` makes them fill up, fail or corrupt data."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ from splitbrain.nemesis.kill import start_again
 from splitbrain.nemesis.schedule import Timing, faults
 
 CONDITIONS = ("full", "failing", "rotten", "misdirected", "read-only")
-"""Of a broken one."""
+"""The conditions of a broken disk."""
 _FOR_GOOD = ("rotten", "misdirected")
-"""No heal takes these away."""
+"""The conditions that a heal does not undo."""
 
 
 class Disk:
-    """The nemesis: `start-disk` with [target, condition] as its value; `stop-disk` makes all ordinary, and
-    starts again who ended because of it.
+    """The nemesis for disk faults. The value of `start-disk` is [target, condition].
 
-    `condition`: a `harness.worlds.DiskCondition`, or once and for ever "rotten" (a bit of the log changes) or
-    "misdirected" (one of its sectors is found in another's place). Whose log that is is killed in the end and
-    starts again, too: a process that runs may never read what it has written.
+    A condition is a `harness.worlds.DiskCondition`, or permanent damage to the log: "rotten" flips a bit, and
+    "misdirected" puts a sector in another's place. `stop-disk` restores the disks and restarts the nodes that
+    have exited. It also restarts the nodes with a damaged log, because a running process may never read what
+    it wrote.
 
-    Belongs to one run: it remembers whose disks were so.
+    An instance remembers the affected nodes, so it serves one run.
     """
 
     fs = frozenset({"start-disk", "stop-disk"})
@@ -36,14 +36,14 @@ class Disk:
     def __init__(self) -> None:
         self._harmed: set[str] = set()
         self._damaged: set[str] = set()
-        """Who has not read it yet, as far as anybody knows."""
+        """The nodes that have not restarted since their log was damaged."""
         self._spoilt: set[str] = set()
-        """Whose log was ever damaged."""
+        """The nodes whose log was ever damaged."""
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         cluster = environment.cluster
         if operation.f == "stop-disk":
-            for node in self._harmed:  # what has rotted stays so
+            for node in self._harmed:  # damage to the log stays
                 await cluster.set_disk(node, "ordinary")
             hit = (self._harmed | self._damaged) - environment.taken
             ended = []
@@ -74,10 +74,11 @@ class Disk:
         return {"target": targets.name(target), "nodes": nodes, "condition": condition, **note}
 
     def _but_no_majority(self, environment: Environment, nodes: Sequence[str]) -> list[str]:
-        """Those whose logs may be damaged: in a whole run no majority's, or one of two.
+        """Return those of `nodes` whose log may be damaged: over the whole run a minority, or one of two
+        servers.
 
-        Who finds damage may refuse to start ever again. After two faults that hit others each time nobody
-        would be left to be asked, and the run would show nothing.
+        A node that finds damage may never start again. Without this limit, two faults could leave no
+        majority, and the run would show nothing.
         """
         spoilt = set(self._spoilt)
         for node in nodes:
@@ -90,9 +91,10 @@ class Disk:
 
 
 def broken_disk(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Disks that fill up, fail, take no more writes, lose bits and misplace sectors.
+    """Return the package of disks that fill up, fail, become read-only or corrupt data.
 
-    An agent may refuse to go on, but must not go on wrongly. A full disk has lost nothing: any number may be.
+    An agent may stop serving, but must not serve wrong data. A full disk loses nothing, so it may hit all
+    nodes.
     """
     conditions = [one for one in CONDITIONS if one in timing.targets] or CONDITIONS
     possible = [condition for condition in conditions if f"{condition} disk" in able] or conditions[:1]
@@ -113,7 +115,7 @@ def broken_disk(nodes: int, timing: Timing, random: Random, able: frozenset[str]
 
 
 def disk(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Slow disks."""
+    """Return the package of slow disks."""
     return Package(
         name="disk",
         capabilities=frozenset({"slow disk"}),

@@ -1,8 +1,7 @@
-"""Grudges: which nodes do not hear which. Pure functions from nodes to directed links.
+"""Grudges: the sets of directed links that a partition cuts, as pure functions of the nodes.
 
-A link `(sender, receiver)` in a grudge drops what the first sends to the second. The shapes are those of
-`jepsen.nemesis` (there a grudge maps each node to those that it does not hear), as links, and with the
-randomness passed in.
+A link `(sender, receiver)` in a grudge drops what the sender sends to the receiver. The shapes are those of
+`jepsen.nemesis`, with the source of randomness passed in.
 """
 
 from __future__ import annotations
@@ -17,23 +16,23 @@ Grudge = frozenset[Link]
 
 
 def majority(count: int) -> int:
-    """How many of `count` are more than half."""
+    """Return the size of the smallest majority of `count` nodes."""
     return count // 2 + 1
 
 
 def bisect(nodes: Sequence[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """The nodes in two halves, the smaller one first."""
+    """Split the nodes into two halves, the smaller one first."""
     middle = len(nodes) // 2
     return tuple(nodes[:middle]), tuple(nodes[middle:])
 
 
 def split_one(nodes: Sequence[str], loner: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """One node, and the rest."""
+    """Split the nodes into `loner` and the rest."""
     return (loner,), tuple(node for node in nodes if node != loner)
 
 
 def complete_grudge(components: Iterable[Sequence[str]]) -> Grudge:
-    """No component hears any other."""
+    """Return the grudge that cuts every link between different components."""
     return frozenset(
         (sender, receiver)
         for one, other in permutations(list(components), 2)
@@ -43,12 +42,12 @@ def complete_grudge(components: Iterable[Sequence[str]]) -> Grudge:
 
 
 def one_way(senders: Sequence[str], receivers: Sequence[str]) -> Grudge:
-    """The receivers do not hear the senders, but the senders hear them."""
+    """Return the grudge that cuts the links from the senders to the receivers, but not the reverse links."""
     return frozenset((sender, receiver) for sender in senders for receiver in receivers)
 
 
 def bridge(nodes: Sequence[str]) -> Grudge:
-    """Two halves that do not hear each other, and the middle node, which hears and is heard by all."""
+    """Return the grudge that separates two halves, except for the middle node, which reaches both."""
     if len(nodes) < 3:
         raise ValueError("a bridge needs at least 3 nodes")
     smaller, larger = bisect(nodes)
@@ -56,11 +55,12 @@ def bridge(nodes: Sequence[str]) -> Grudge:
 
 
 def majorities_ring(nodes: Sequence[str], random: Random) -> Grudge:
-    """Every node is connected, both ways, to a majority, and (with 3 to 5 nodes) no two to the same one.
+    """Return a grudge that leaves each node connected to a majority; with 3 to 5 nodes, each to a different
+    one.
 
-    With 4 or 5 nodes a ring in random order, each node seeing its two neighbours. With more, or 3, nodes are
-    connected at random, those with the fewest connections first, until each has a majority
-    (Jepsen's `majorities-ring-perfect` and `-stochastic`).
+    4 or 5 nodes form a ring in random order, in which each reaches its two neighbours. Any other number of
+    nodes is connected at random, the least connected first, until each has a majority (Jepsen's
+    `majorities-ring-perfect` and `-stochastic`).
     """
     count = len(nodes)
     if count < 3:

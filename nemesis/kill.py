@@ -16,7 +16,8 @@ from splitbrain.nemesis.sequences import is_sequence, schedule_sequence
 
 
 class Kill:
-    """The nemesis: `start-kill` with a target as its value; `stop-kill` starts whatever does not run."""
+    """The nemesis for kills. The value of `start-kill` is a target, and `stop-kill` starts every dead
+    node."""
 
     fs = frozenset({"start-kill", "stop-kill"})
 
@@ -29,7 +30,7 @@ class Kill:
 
 
 async def start_again(environment: Environment, nodes: Sequence[str] | None = None) -> Sequence[str]:
-    """Start these nodes, or every one that does not run; returns them. Raises InjectionError."""
+    """Start these nodes, or by default all dead nodes, and return them. Raises InjectionError."""
     if nodes is None:
         nodes = [node for node in environment.cluster.nodes if not environment.cluster.running(node)]
     try:
@@ -40,7 +41,7 @@ async def start_again(environment: Environment, nodes: Sequence[str] | None = No
 
 
 def kill(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Kills of every kind, over the time limit; all start again at the end of each."""
+    """Return the package of kills."""
     return Package(
         name="kill",
         capabilities=frozenset({"kill"}),

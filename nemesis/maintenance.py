@@ -1,7 +1,7 @@
-"""`maintenance`: what the system's operators do with it while it serves, as its adapter declares it.
+"""`maintenance`: runs the operators' actions that the adapter declares, while the system serves.
 
---nemesis=maintenance                   each in turn, on the leader, on one node and on all
---nemesis=maintenance:compaction        one of them
+--nemesis=maintenance                   each action in turn, on the leader, on one node and on all
+--nemesis=maintenance:compaction        one action
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from splitbrain.nemesis import targets
 from splitbrain.nemesis.schedule import Timing, faults
 
 OPERATION = "operation: "
-"""How a system's operation is called among what a run is able to do."""
+"""The prefix that turns the name of an adapter's operation into a capability."""
 
 
 class Maintenance:
@@ -67,7 +67,7 @@ async def _operate(
     environment: Environment, nodes: Sequence[str], work: str
 ) -> tuple[list[str], dict[str, Any]]:
     """Return the nodes that completed the work, and the field `refused` if any did not."""
-    system: Any = environment.system  # an `Operated` one, or the run would lack the capability
+    system: Any = environment.system  # it is `Operated`, or the run would lack the capability
     outcomes = await asyncio.gather(
         *(system.operate(environment.cluster, environment.runs(node), node, work) for node in nodes),
         return_exceptions=True,
@@ -82,7 +82,7 @@ async def _operate(
 
 
 def maintenance(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Every operation of the system's, over the time limit."""
+    """Return the package that runs each of the adapter's operations."""
     works = sorted(one.removeprefix(OPERATION) for one in able if one.startswith(OPERATION))
     specifications = [[target, work] for work in works or ("none",) for target in ("leader", "one", "all")]
     return Package(

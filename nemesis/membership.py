@@ -1,16 +1,15 @@
-"""Nodes come and go while the system serves, and some are not who they were.
+"""`membership`: replaces, restarts and renames nodes while the system serves.
 
-    replace     a node loses its disk, and comes back as a new one
-    restart     each of some nodes is stopped in order and started again, one after the other
-    hand-over   another server is made the leader
-    rename      a node comes back under another name
-    move        two servers have exchanged their disks, and so their addresses
-    clone       a server that lost its disk takes itself for another one, until it is replaced. Only where no
-                other faults come: if the other one could be dead, it might have moved, for all that anybody
-                can see
+    replace     a node loses its disk, and joins as a new member
+    restart     nodes are stopped gracefully and restarted, one after the other
+    hand-over   leadership is transferred to another server
+    rename      a node restarts under another name
+    move        two servers exchange their disks, and thereby their addresses
+    clone       a server loses its disk and uses another server's identity until it is replaced. This needs a
+                run without other faults: if the original could be dead, a clone would look like a move
 
-No server is replaced before the last one that was is a full member again, but only restarted: two disks that
-are lost at a time may be more than any system can bear. What there is to do, the system's adapter knows
+While the last replaced server is not yet a full member, a replacement becomes a restart, because no system
+has to survive the loss of two disks at once. The adapter implements the changes
 (`harness.systems.Reconfigurable`, and `Renamable` for the last three).
 """
 
@@ -37,20 +36,19 @@ LOSES_A_DISK = frozenset({"replace", "clone"})
 
 
 class Membership:
-    """The nemesis: `start-membership` with [target, change] as its value; `stop-membership` says that it is
-    over.
+    """The nemesis for membership changes. The value of `start-membership` is [target, change].
 
-    Who was replaced is a member like any other, so only a replacement that failed half-way is left to undo,
-    and a clone.
+    A change is complete when its start is. `stop-membership` only replaces a clone, and finishes a change
+    that failed half-way.
     """
 
     fs = frozenset({"start-membership", "stop-membership"})
 
     def __init__(self) -> None:
         self._lost: list[str] = []
-        """Nodes without their disks, and not yet replaced."""
+        """The nodes that have lost their disks and are not yet replaced."""
         self._stopped: list[str] = []
-        """Nodes that are being changed, and do not run."""
+        """The nodes that are stopped for a change."""
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         try:
@@ -64,7 +62,7 @@ class Membership:
             for node in list(self._lost):
                 await environment.cluster.kill(node)
                 await self._replace(environment, node)
-            for node in list(self._stopped):  # something went wrong half-way
+            for node in list(self._stopped):  # a change failed half-way
                 await self._start(environment, node)
             return {}
         given, system = operation.value, environment.system
@@ -88,7 +86,7 @@ class Membership:
         return {"target": told, "change": change, "nodes": nodes, "waited": waited, **note}
 
     def _chosen(self, environment: Environment, nodes: list[str], change: str) -> list[str]:
-        """Of those that were hit, who is changed: all, one, or one and another."""
+        """Return the nodes to change, given the target's nodes: all of them, one, or a pair."""
         if change == "restart":
             return nodes
         cluster = environment.cluster
@@ -103,13 +101,13 @@ class Membership:
         return nodes[:1] + environment.random.sample(others, min(1, len(others)))
 
     async def _do(self, environment: Environment, system: Any, change: str, nodes: Sequence[str]) -> bool:
-        """Whether it was done; only a leader cannot always be made."""
+        """Perform the change. Return False if it was a hand-over that did not succeed."""
         cluster = environment.cluster
         match change, nodes:
             case "hand-over", [node]:
                 try:
                     return bool(await system.hand_over(cluster, environment.options.home(node), node))
-                except (Refused, Indeterminate, OSError):  # there may be nobody to hand over
+                except (Refused, Indeterminate, OSError):  # there may be no leader
                     return False
             case "replace", [node]:
                 await cluster.kill(node)
@@ -140,7 +138,7 @@ class Membership:
 
     async def _stop(self, environment: Environment, node: str) -> None:
         self._stopped.append(node)
-        await environment.cluster.resume(node)  # who is paused does not hear that it is to stop
+        await environment.cluster.resume(node)  # a paused process does not handle the signal to stop
         await environment.cluster.stop(node)
 
     async def _start(self, environment: Environment, node: str) -> None:
@@ -156,7 +154,7 @@ class Membership:
         self._lost.remove(node)
 
     async def _spared(self, environment: Environment, node: str) -> str:
-        """Why the other servers of its datacenter could not bear the loss of its disk; "" if they can."""
+        """Return why the cluster could not survive the loss of this node's disk, or "" if it could."""
         home, system = environment.options.home(node), environment.system
         servers = home.nodes[: home.servers]
         if node not in servers:
@@ -173,7 +171,7 @@ class Membership:
 
 @contextmanager
 def _said(what: str) -> Iterator[None]:
-    """What the system's adapter could not do is a fault that could not be made."""
+    """Turn an error of the adapter into an InjectionError whose message begins with `what`."""
     try:
         yield
     except (Refused, Indeterminate, OSError) as error:
@@ -181,7 +179,7 @@ def _said(what: str) -> Iterator[None]:
 
 
 def membership(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Changes of every kind, over the time limit."""
+    """Return the package of membership changes."""
     specifications = [["one", "replace"], ["leader", "replace"], ["all", "restart"], ["one", "hand-over"]]
     if "identity" in able:
         specifications += [["one", "rename"], ["one", "move"]]

@@ -1,20 +1,19 @@
-"""Faults that come at the worst moment, and not when chance has it: `--moment=`.
+"""`--moment`: starts each fault at an event in the system, instead of at a random time.
 
-    election        right after another leader is elected, which is seen to: the present one hands over, or
-                    is killed and started again at once
-    log:TEXT        when a line with TEXT appears in a node's log; a fault that hits `one` node hits that one
-    action          when an operator's action has begun; a fault that hits `one` node hits a node of the
-    action
+    election        right after a new leader is elected. To cause the election, the leader hands over, or is
+                    killed and restarted at once
+    log:TEXT        when a line with TEXT appears in a node's log; the target `one` means that node
+    action          when an operator's action has begun; the target `one` means a node of the action
 
 With `+SECONDS` after the name, as in `log+0.05:TEXT`, each fault follows its moment by a random delay of up
 to that time.
 
-A schedule says from when on the moment counts. If it does not come soon, the fault comes without it, and the
-history says so. The schedule stands still meanwhile, and the run lasts as much longer: each fault is as long
-as it was to be, and clients work throughout.
+A fault begins to wait at its scheduled time. If the moment does not come soon, the fault starts without it,
+and the history records that. The wait postpones the schedule and lengthens the run, so each fault keeps its
+length. Clients keep working meanwhile.
 
-Operators' actions may be what logs the line. So in a run with both, the actions keep their times, and each
-fault waits for the line until the time limit (`Provoked`).
+An operator's action may be what logs the line. So in a run with both, the actions keep their times, and each
+fault waits for its moment until the time limit (`Provoked`).
 """
 
 from __future__ import annotations
@@ -48,7 +47,7 @@ from splitbrain.nemesis.schedule import postponed
 ELECTION, ACTION, LOG = "election", "action", "log:"
 
 PATIENCE_SECONDS = 5.0
-"""How long a moment is waited for: elections are over by then."""
+"""How long a fault waits for its moment. An election is over by then."""
 _POLL_SECONDS = 0.01
 _LOG_POLL_SECONDS = 0.001
 """The work that a line announces may be over within milliseconds."""
@@ -108,7 +107,7 @@ class Provoked(msgspec.Struct, frozen=True):
     """Nanoseconds by which the faults are postponed."""
     waiting_since: int | None = None
     has_come: bool = False
-    """Whether the line has just appeared."""
+    """Whether the moment has just come."""
 
     def op(self, context: Context) -> Step:
         action, fault = self.actions.op(context), postponed(self.faults, context, self.late)
@@ -142,7 +141,7 @@ def _time_of(step: Step) -> float:
 
 
 class AtMoment:
-    """A nemesis whose faults begin at a moment, except for the functions that are `exempt`."""
+    """A nemesis that starts the faults of another nemesis at a moment, except for the `exempt` functions."""
 
     def __init__(self, nemesis: Nemesis, moment: str, exempt: frozenset[str] = frozenset()) -> None:
         """Raises NemesisError."""
@@ -151,9 +150,9 @@ class AtMoment:
         self._moment, self._delay_max = parse_moment(moment)
         self._exempt = exempt
         self._logs: _Logs | None = None
-        """What consecutive `await-moment` operations have read."""
+        """The positions in the logs, shared by consecutive `await-moment` operations."""
         self._logged: str | None = None
-        """The node in whose log the last of them found the line."""
+        """The node at which the last `await-moment` operation saw the moment."""
         self._action: tuple[float, Sequence[str]] = (-math.inf, ())
         """The event loop's time at which the last operator's action began, and its nodes."""
 
@@ -255,7 +254,7 @@ async def _depose(environment: Environment, leader: str, heir: str | None) -> No
             if await system.hand_over(cluster, environment.options.home(leader), heir):
                 return
         except (Refused, Indeterminate, OSError):
-            pass  # the leader cannot be reached, or cannot reach its heir
+            pass  # the leader is unreachable, or cannot reach its successor
     await cluster.kill(leader)
     try:
         await environment.start(leader)
@@ -266,7 +265,7 @@ async def _depose(environment: Environment, leader: str, heir: str | None) -> No
 
 
 class _Logs:
-    """Follows the nodes' logs from their present ends."""
+    """A reader of the lines that the nodes log after it was created."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._paths = {node: cluster.log(node) for node in cluster.nodes}

@@ -1,11 +1,11 @@
-"""Packets that do not go their ordinary way: lost, late, damaged, slow; and streams that are reset.
+"""`network`: loses, delays, corrupts or throttles packets, and resets connections.
 
-    --nemesis=network                       mixtures, and each of `KINDS` that the world can do
-    --nemesis=network:corruption            one of them
-    --nemesis=network:one                   mixtures on links of one node
-    --nemesis=network:lost=0.2+links=pair   what you say: fields of `harness.worlds.Shape`, and where
+    --nemesis=network                       mixtures, and each of `KINDS` that the world supports
+    --nemesis=network:corruption            one of `KINDS`
+    --nemesis=network:one                   mixtures on the links of one node
+    --nemesis=network:lost=0.2+links=pair   any fields of `harness.worlds.Shape`, and the links
 
-(Partitions are `nemesis.partition`: they are known to the checkers, link by link.)
+Partitions are separate (`nemesis.partition`), because the checkers know exactly which links they cut.
 """
 
 from __future__ import annotations
@@ -50,17 +50,19 @@ KINDS: Mapping[str, Mapping[str, Any]] = {
     "flapping": {"links": "one", "lost": 1.0, "flap_seconds": 0.5},
     "resets": {"links": "all", "reset_seconds": 3.0},
 }
-"""One kind of trouble each, by its name."""
+"""The specification of each named network fault."""
 
 
 class Network:
-    """The nemesis: `start-network` with a specification like {"links": "all", "lost": 0.1}, `stop-network`.
+    """The nemesis for network faults. A start has a specification such as {"links": "all", "lost": 0.1}.
 
-    `links`: "all", "one" (all of a random node), "leader" (all of its), "to-one" and "from-one" (one way),
-    "pair" (both ways between two), "half" (a random half of them, each way for itself), "between"
-    (datacenters), or a list of [sender, receiver]. The rest: the fields of `harness.worlds.Shape`; with
-    "flap_seconds" that comes and goes, each time for so long; every "reset_seconds" streams are reset.
-    Belongs to one run: it remembers what it repeats.
+    `links` is "all", "one" (all links of a random node), "leader", "to-one" or "from-one" (one direction),
+    "pair" (both directions between two nodes), "half" (a random half of the directed links), "between"
+    (datacenters), or a list of [sender, receiver]. "flap_seconds" turns the fault on and off at that
+    interval, and "reset_seconds" resets connections at that interval. The other fields are those of
+    `harness.worlds.Shape`.
+
+    An instance has background tasks for these repetitions, so it serves one run.
     """
 
     fs = frozenset({"start-network", "stop-network"})
@@ -104,7 +106,10 @@ class Network:
         self._repeating.append(asyncio.get_running_loop().create_task(repeat()))
 
     async def _end(self) -> dict[str, Any]:
-        """Repeat nothing any more; what there is to tell of it. InjectionError if it ended by itself."""
+        """Stop flapping and resetting, and return the fields for the stop's value.
+
+        Raises InjectionError if a repetition has failed.
+        """
         repeating, self._repeating = self._repeating, []
         said, self._resets = {"reset": self._resets} if self._resets else {}, 0
         for task in repeating:
@@ -120,7 +125,7 @@ class Network:
 def _alternating(
     shape: Callable[[Any], Awaitable[None]], *shapes: Mapping[Link, Shape]
 ) -> Callable[[], Awaitable[None]]:
-    """Shapes links in one way after the other, by turns."""
+    """Return a function that applies the next of `shapes` on each call, in rotation."""
     count = 0
 
     async def change() -> None:
@@ -132,7 +137,7 @@ def _alternating(
 
 
 async def _links(environment: Environment, specification: Any) -> tuple[list[Link], dict[str, Any]]:
-    """Those that are meant, and what else the history should say of it."""
+    """Return the links that a specification means, and any further fields for the history."""
     nodes, random = environment.cluster.nodes, environment.random
     everything = list(permutations(nodes, 2))
     match specification:
@@ -161,11 +166,11 @@ async def _links(environment: Environment, specification: Any) -> tuple[list[Lin
 
 
 def network(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Loss, duplicates and delays, mild and heavy, on all links or some, and whatever else can happen there;
-    or all links slow, with short reigns.
+    """Return the package of network faults.
 
-    (Otherwise messages would take so much less time than a leader leads that it has always done its work.
-    All by as much, so that there is nothing to shrink in it.)
+    With short reigns, it only adds one latency to all links. Otherwise messages would be so fast that every
+    leader finishes its work before it is hit. The latency is uniform, so a scenario has nothing to shrink in
+    it.
     """
     mixtures = [
         {"links": "all", "lost": 0.05, "late": 0.1, "twice": 0.02},
@@ -176,7 +181,7 @@ def network(nodes: int, timing: Timing, random: Random, able: frozenset[str]) ->
     ]
     kinds = [{"target": name, **specification} for name, specification in KINDS.items()]
     kinds += [_said(name) for name in timing.targets if "=" in name]
-    # A simulator's seed draws of the mixtures alone, as it always did.
+    # The simulator draws only the mixtures, so that its seeds keep their meaning.
     everything = [*mixtures, *(kinds if timing.targets or "jitter" in able else [])]
     offered = chosen(everything, timing.targets)
     possible = [kept for specification in offered if (kept := _possible(specification, able))]
@@ -195,7 +200,8 @@ def network(nodes: int, timing: Timing, random: Random, able: frozenset[str]) ->
 
 
 def _possible(specification: Mapping[str, Any], able: frozenset[str]) -> Mapping[str, Any] | None:
-    """What a world can do of it; None if that is nothing. Of a mixture some may be left."""
+    """Return the part of a specification that the world supports, or None. Only a mixture can be done in
+    part."""
     if "target" in specification:
         return specification if values.network_needs(specification) <= able else None
     kept = {
@@ -207,7 +213,7 @@ def _possible(specification: Mapping[str, Any], able: frozenset[str]) -> Mapping
 
 
 def _said(text: str) -> dict[str, Any]:
-    """A specification as somebody says it: "lost=0.2+links=one". Raises UnknownTarget."""
+    """Parse a user's specification, such as "lost=0.2+links=one". Raises UnknownTarget."""
     said: dict[str, Any] = {"links": "all"}
     for part in text.split("+"):
         name, _, value = part.partition("=")

@@ -1,4 +1,4 @@
-"""Partitions: links between nodes that drop everything. Clients reach every node throughout."""
+"""`partition`: cuts links between nodes. Clients can reach every node throughout."""
 
 from __future__ import annotations
 
@@ -30,24 +30,27 @@ TARGETS: Mapping[str, str] = {
     targets.DATACENTER: "one datacenter against the others",
     "datacenter-one-way": "one datacenter does not hear the others, or is not heard by them",
 }
-"""Every way to cut a cluster, and what it is."""
+"""The description of each way to partition a cluster."""
 
 SUCCESSOR = "successor"
-"""The second half of a succession. Those who go on now are the ones that were cut off before, and no more of
-the others than a majority takes. With 3 or 5 servers that is one, which alone knows what was committed
-meanwhile: it has to lead."""
+"""The target of the second half of a succession.
+
+The new majority consists of the nodes that were cut off first, and as few others as possible. With 3 or 5
+servers that is one other node. It alone has the entries that were committed meanwhile, so it must become the
+leader.
+"""
 
 _REIGN_SECONDS = 2.5
-"""Of each half at least: an election, and some writes."""
+"""The minimum length of each half of a succession: an election and some writes."""
 _REIGN = 5 / 8
-"""Of the time that the system asks for a fault, likewise."""
+"""The same minimum, as a share of `System.fault_seconds`."""
 
 
 class Partition:
-    """The nemesis: `start-partition` with a target as its value, and `stop-partition`.
+    """The nemesis for partitions. The value of `start-partition` is a target, or `{"cut": [[sender,
+    receiver], ...]}`.
 
-    A target may also be what a completion says, `{"cut": [[sender, receiver], ...]}`: exactly these links.
-    Belongs to one run: it remembers who was cut off together with a leader.
+    An instance remembers the nodes that a succession has cut off, so it serves one run.
     """
 
     fs = frozenset({"start-partition", "stop-partition"})
@@ -73,11 +76,11 @@ class Partition:
         self._where = environment.where
         nodes, servers = environment.cluster.nodes, targets.servers(environment)
         leader, note = await targets.leader(environment)
-        if len(servers) < 3:  # nobody could succeed it
+        if len(servers) < 3:  # the others would be no majority
             return grudges.complete_grudge(grudges.split_one(nodes, leader)), note
         behind = () if first else self._behind
         others = [node for node in servers if node != leader and node not in behind]
-        # Who goes on: all that are behind, and as many others as it takes for a majority.
+        # The new majority has the nodes that were cut off, and as many others as it needs.
         going_on = environment.random.sample(others, grudges.majority(len(servers)) - len(behind))
         lost = tuple(node for node in servers if node not in going_on and node not in behind)
         self._behind = lost
@@ -85,7 +88,7 @@ class Partition:
 
 
 async def _grudge(environment: Environment, target: str | Mapping[str, Any]) -> tuple[Grudge, dict[str, Any]]:
-    """The links to cut for a target, and what else the history should say of it."""
+    """Return the links to cut for a target, and any further fields for the history."""
     environment = targets.at_home(environment)
     nodes, random = environment.cluster.nodes, environment.random
     servers = targets.servers(environment)
@@ -124,8 +127,8 @@ async def _grudge(environment: Environment, target: str | Mapping[str, Any]) -> 
 
 
 def partition(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Cuts of every kind that so many nodes allow, over the time limit."""
-    nodes = max(nodes, 2)  # a single one has no links, and is only told so
+    """Return the package of all partitions that this number of nodes allows."""
+    nodes = max(nodes, 2)  # a single node has no links, which the caller reports
     possible = [
         target
         for target in TARGETS
@@ -151,7 +154,7 @@ def partition(nodes: int, timing: Timing, random: Random, able: frozenset[str]) 
 
 
 def _halved(schedule: Sequence[Operation], reign: float) -> list[Operation]:
-    """The same, with the second half of each succession that has time for two reigns."""
+    """Return the schedule with a second half added to each succession that is long enough for two leaders."""
     found: list[Operation] = []
     for start, stop in zip(schedule[::2], schedule[1::2], strict=True):
         assert start.time is not None
@@ -164,4 +167,4 @@ def _halved(schedule: Sequence[Operation], reign: float) -> list[Operation]:
 
 
 _LEAST_NODES = {SUCCESSION: 3, "minority": 3, "majorities-ring": 3, "bridge": 3}
-"""Below, these would cut nothing."""
+"""The number of nodes below which a target would cut nothing."""

@@ -15,9 +15,10 @@ from splitbrain.nemesis.sequences import LATEST, SUCCESSOR, is_sequence, schedul
 
 
 class Pause:
-    """The nemesis: `start-pause` with a target as its value; `stop-pause` resumes whatever was paused.
+    """The nemesis for pauses. The value of `start-pause` is a target, and `stop-pause` resumes all paused
+    nodes.
 
-    Belongs to one run: it remembers whom it paused.
+    An instance remembers the paused nodes, so it serves one run.
     """
 
     fs = frozenset({"start-pause", "stop-pause"})
@@ -33,7 +34,7 @@ class Pause:
             self._paused.update(nodes)
             await asyncio.gather(*(cluster.pause(node) for node in nodes))
             return {"target": targets.name(operation.value), "nodes": nodes, **note}
-        # One that was killed meanwhile runs again, or will, without our help.
+        # A node that was killed meanwhile is restarted by the nemesis that killed it.
         nodes = [node for node in cluster.nodes if node in self._paused and cluster.running(node)]
         await asyncio.gather(*(cluster.resume(node) for node in nodes))
         self._paused.clear()
@@ -51,7 +52,7 @@ class Pause:
 
 
 def pause(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Pauses of every kind, over the time limit."""
+    """Return the package of pauses."""
     return Package(
         name="pause",
         capabilities=frozenset({"pause"}),

@@ -14,7 +14,8 @@ from splitbrain.nemesis.schedule import Timing
 
 
 class Power:
-    """The nemesis: `start-power` with a target as its value; `stop-power` starts whatever does not run."""
+    """The nemesis for power cuts. The value of `start-power` is a target, and `stop-power` starts every dead
+    node."""
 
     fs = frozenset({"start-power", "stop-power"})
 
@@ -28,7 +29,7 @@ class Power:
 
 
 def power(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """Power cuts of every kind, over the time limit; all start again at the end of each."""
+    """Return the package of power cuts."""
     return Package(
         name="power",
         capabilities=frozenset({"power"}),

@@ -1,4 +1,4 @@
-"""What the schedule does about faults that missed.
+"""Repeats faults that missed.
 
 A fault that finds every node down waits until another fault's stop has started some (`AwaitingNodes`). A kind
 that has not taken effect by the end of the main phase gets more turns, alone, on the healed cluster

@@ -1,8 +1,8 @@
-"""Too little of what a node's processes need: `processor`, `memory`, `descriptors`.
+"""`processor`, `memory` and `descriptors`: limit the resources of a node's processes.
 
-A limit that nobody reaches changes nothing, and the kernel does not count whom it refuses anything. So of
-memory and descriptors a node has had too little if it ended because of it, said so in its log, or did not let
-callers in that came for this purpose (`worlds.callers`): clients whose connections stand open nothing.
+A limit that is never reached has no effect, and the kernel does not count its refusals. So a node counts as
+having hit a limit of memory or descriptors only if it exited, logged the shortage, or did not accept the
+connections of `accept_probe`. That probe is needed because clients reuse their open connections.
 """
 
 from __future__ import annotations
@@ -29,26 +29,29 @@ KINDS: Mapping[str, tuple[Scarcity, str]] = {
     "memory": (Scarcity(memory_mb=8.0), "#4d9221"),
     "descriptors": (Scarcity(descriptors=0), "#b35806"),
 }
-"""By name: the limit, and the colour of its mark in the report."""
+"""The limit of each fault, and the colour of its mark in the report."""
 
 _COMPLAINT = re.compile(
     rb"too many open files|cannot allocate|out of memory|outofmemory|memoryerror|bad_alloc",
     re.IGNORECASE,
 )
-"""What the C library, and programs in C++, Go, Java and Python, say of it."""
+"""The messages for a shortage in the C library, and in C++, Go, Java and Python."""
 
 
 class Resources:
-    """The nemesis: `start-` with a target as its value; `stop-` gives back everything, and starts again who
-    has ended because of it. Belongs to one run: it remembers whom it hit."""
+    """The nemesis for one resource limit. A stop lifts the limit, and restarts the nodes that exited under
+    it.
+
+    An instance remembers the limited nodes, so it serves one run.
+    """
 
     def __init__(self, name: str, scarcity: Scarcity) -> None:
         self.fs = frozenset({f"start-{name}", f"stop-{name}"})
         self._scarcity = scarcity
         self._hit: dict[str, int] = {}
-        """And how long each one's log was then."""
+        """The size of each limited node's log when its limit began."""
         self._closed: set[str] = set()
-        """Who has not let callers in."""
+        """The nodes that did not accept connections."""
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         cluster = environment.cluster
@@ -64,7 +67,7 @@ class Resources:
         hit = {node: self._hit[node] for node in cluster.nodes if node in self._hit}
         self._hit.clear()
         await asyncio.gather(*(cluster.starve(node, PLENTY) for node in hit))
-        # Who was killed is another nemesis's to start.
+        # A killed node is restarted by the nemesis that killed it.
         ends = {exit_.node: exit_ for exit_ in cluster.exits}
         ended = [node for node in hit if not cluster.running(node) and not ends[node].expected]
         known = {*ended, *self._closed}
@@ -75,7 +78,7 @@ class Resources:
 
 
 async def _is_closed(cluster: Cluster, node: str) -> bool:
-    """Whether callers are not let in there. False where nobody can tell."""
+    """Return whether the node fails to accept connections. Return False if the probe cannot run."""
     try:
         done = await cluster.run(node, [*cluster.python(node), "-S", "-c", inspect.getsource(accept_probe)])
     except (SetupError, TimeoutError):
@@ -84,7 +87,7 @@ async def _is_closed(cluster: Cluster, node: str) -> bool:
 
 
 def _complains(log: Path, since: int) -> bool:
-    """Whether a node has said from there on that it had too little."""
+    """Return whether the log reports a shortage after the offset `since`."""
     with log.open("rb") as file:
         file.seek(node_logs.resume_at(log, since))
         return _COMPLAINT.search(file.read()) is not None

@@ -1,20 +1,19 @@
-"""When faults come and go: drawn in advance, so that a seed decides it whatever the clients do.
+"""Draws the times and targets of faults in advance, so that they depend only on the seed.
 
-After a short lead-in, faults and quiet take turns, each some 5 to 10 seconds long; a run too short for two
-such turns has two shorter ones. Its faults still outlast an election, if there is time for that
-(`System.fault_seconds`): until there is a new leader nobody is served, and nothing is tested. A workload may
-want one fault in two to outlast something that takes long; the others are brief then, the last one among
-them: what was only begun when the links heal has to be undone, too. The leader is always among the targets,
-and no target comes twice before all have come once.
+After a short lead-in, the run is divided into turns. Each turn has a fault and then a quiet period, of about
+5 to 10 seconds each. A run has at least two turns. If there is time, a fault outlasts an election
+(`System.fault_seconds`), because clients are not served, and nothing is tested, until there is a new leader.
+A workload may ask for every second fault to be long. The others are then brief, including the last one, so
+that the system also has to undo a reaction that it has only begun. The leader is always among the targets,
+and no target repeats before all have been used.
 
-Where two faults at once leave no majority, kinds of faults take turns, if there is time for one turn of each:
-what cannot go on tests nothing. Operators' actions, and faults that spare every majority, come at any time.
+If two faults at once would leave no majority, the kinds of fault alternate, provided that each gets a turn.
+Operators' actions, and faults that spare the majority, come at any time.
 
-If the user gives the faults a duration, each lasts about that long and starts anywhere in its turn. Kinds do
-not take turns then, so they overlap by chance.
+With `--fault-duration`, each fault lasts about that long and starts anywhere in its turn. The kinds do not
+alternate then, so they overlap by chance.
 
-Or reigns are short: leaders are hit one after the other, each soon after it was elected, before it could
-finish what its predecessor had begun.
+With short reigns, each leader is hit soon after its election, before it can finish its predecessor's work.
 """
 
 from __future__ import annotations
@@ -35,52 +34,53 @@ LEADER = "leader"
 NEXT_LEADER = "next-leader"
 
 SEVERAL_DATACENTERS = "datacenters"
-"""Among what a run is able to do: cuts between them, and the loss of a whole one."""
+"""The capability of a run with several datacenters, which allows cuts between them and the loss of one."""
 
 BETWEEN = frozenset({"datacenter", "datacenter-one-way", "between"})
-"""Targets that there are only then."""
+"""The targets that need several datacenters."""
 
 LEAD_IN = 2.0
 """Seconds before the first fault, if the run is not too short for it."""
 PERIODS = (1.5, 3.0, 5.0, 8.0, 13.0)
-"""Seconds of a turn, for those who vary it: as short as an election, or long enough to recover."""
+"""The lengths of a turn that `varied` draws from, in seconds: from one election to a full recovery."""
 SHORT_REIGNS = 1 / 4
-"""How often reigns are short, for those who vary it."""
+"""The probability that `varied` chooses short reigns."""
 _SHORT_REIGN = 1.5
-"""Seconds between two faults then, at most: less than an election takes, so the next leader is waited for."""
+"""The longest time between two faults with short reigns, in seconds. It is less than an election takes, so
+each fault waits for the next leader."""
 _LATEST_START, _LATEST_STOP = 0.15, 0.97
 """Of a turn: so that there is quiet, however short, between two faults."""
 
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """What a schedule has to fit into."""
+    """The constraints on the schedule of one kind of fault."""
 
     time_limit: float
     """Seconds of the main phase."""
     fault_seconds: float = 0.0
     """How long each fault should last at least, if the time limit allows two such turns."""
     long_fault_seconds: float = 0.0
-    """How long one fault in two should last at least, likewise, the others being brief. 0: all are alike."""
+    """The minimum length of every second fault, if the time limit allows it. If 0, all faults are alike."""
     period: float = 15.0
     """Seconds of a turn, fault and quiet together."""
     short_reigns: bool = False
-    """Whether partitions, kills and power cuts hit nobody but leaders, each soon after it was elected;
-    `network` makes all links slow then, for the whole run."""
+    """Whether partitions, kills and power cuts hit only leaders, each soon after its election. `network` then
+    makes all links slow for the whole run."""
     interval: float = 0.0
-    """Seconds of a turn, whether or not anything can happen in so short a time; 0: as all the rest says."""
+    """The user's length of a turn in seconds, however short. If 0, the other fields decide."""
     duration: float = 0.0
-    """Mean seconds of a fault, which then starts anywhere in its turn; 0: as all the rest says."""
+    """The user's mean length of a fault in seconds. If 0, the other fields decide."""
     targets: tuple[str, ...] = ()
-    """If there are any, only these are hit."""
+    """The targets that the user has named. If empty, all targets are used."""
     alone: bool = False
-    """Whether no other kind of fault comes."""
+    """Whether this is the run's only kind of fault."""
     turn: tuple[int, int] = (0, 1)
     """(number, kinds): this kind has every `kinds`-th turn, beginning with turn `number`."""
 
 
 class UnknownTarget(Exception):
-    """A nemesis hits nothing of that name; the message lists what it can hit."""
+    """A nemesis has no target of that name. The message lists its targets."""
 
 
 class Postponed(Wrapper, frozen=True):
@@ -150,10 +150,10 @@ def shortest_turn(fault_seconds: float) -> float:
 
 
 def varied(timing: Timing, random: Random) -> Timing:
-    """Some other timing, for those who run many times: one in four with short reigns.
+    """Return a random variation of the timing, for the simulator. One in four has short reigns.
 
-    Faults need not outlast an election: what shows only where they are over before it comes up, too, and the
-    longer periods have the others.
+    Its faults need not outlast an election, because some bugs need a fault that ends first. The longer
+    periods cover the other bugs.
     """
     period = random.choice(PERIODS)
     short_reigns = not timing.long_fault_seconds and random.random() < SHORT_REIGNS and not timing.interval
@@ -170,9 +170,11 @@ def faults(
     always: Any = LEADER,
     always_seconds: float = 0.0,
 ) -> list[Operation]:
-    """`start-<name>` (value: the target) and `stop-<name>` operations in turn, over the time limit.
+    """Return alternating `start-<name>` and `stop-<name>` operations up to the time limit, each start with a
+    target.
 
-    The target `always` is among them, and lasts so many seconds if its turn does. Raises UnknownTarget.
+    The target `always` is certain to be used, and lasts `always_seconds` if its turn is long enough. Raises
+    UnknownTarget.
     """
     targets = chosen(targets, timing.targets)
     lead_in = min(LEAD_IN, timing.time_limit / 10)
@@ -207,7 +209,8 @@ def faults(
 
 
 def chosen(targets: Sequence[Any], names: Sequence[str]) -> Sequence[Any]:
-    """Those of the targets that have one of these names; all, if there are no names. Raises UnknownTarget."""
+    """Return the targets that have one of `names`, or all targets if `names` is empty. Raises
+    UnknownTarget."""
     by_name: dict[str, list[Any]] = {}
     for target in targets:
         for name in _names(target):
@@ -220,14 +223,15 @@ def chosen(targets: Sequence[Any], names: Sequence[str]) -> Sequence[Any]:
 
 
 def _names(target: Any) -> Sequence[str]:
-    """Whom it hits, and what is done, where that is said: either chooses it."""
+    """Return the names that select a target: that of its nodes, and that of its action if it has one."""
     if isinstance(target, Mapping):
         return [str(target.get("target", target["links"]))]
     return [target] if isinstance(target, str) else [*dict.fromkeys(map(str, target))]
 
 
 def short_reigns(name: str, timing: Timing, random: Random, *, starts_again: bool = False) -> list[Operation]:
-    """One leader is hit after the other, until the time limit; what was killed is started again meanwhile."""
+    """Return a schedule that hits one leader after another. With `starts_again`, a stop comes between two
+    starts."""
     at = min(LEAD_IN, timing.time_limit / 10)
     schedule = [Operation(f"start-{name}", LEADER, time=nanoseconds(at))]
     while (next_at := at + random.uniform(0.5, 1.0) * _SHORT_REIGN) < timing.time_limit:
@@ -240,7 +244,7 @@ def short_reigns(name: str, timing: Timing, random: Random, *, starts_again: boo
 
 
 def _draw(targets: Sequence[Any], count: int, random: Random, always: Any) -> list[Any]:
-    """So many targets in random order, `always` among them if it is one of them."""
+    """Return `count` targets in random order, including `always` if it is one of `targets`."""
     others = [target for target in targets if target != always]
     drawn: list[Any] = []
     while len(drawn) < count:

@@ -17,10 +17,10 @@ from splitbrain.nemesis.schedule import Timing, UnknownTarget
 from splitbrain.nemesis.swarm import swarm
 
 _ENOUGH_NODES = 5
-"""For a majority to be left by two faults that hit one node each."""
+"""The cluster size at which two faults that hit one node each leave a majority."""
 
 _OF_LINKS = shapes.KERNELS | {"cut", "resets"}
-"""What a world can do to links, of which a single node has none."""
+"""The capabilities that act on links. A single node has no links."""
 
 
 def package(
@@ -34,12 +34,12 @@ def package(
     moment: str = "",
     forbidden: Mapping[str, str] | None = None,
 ) -> Package:
-    """The package of a comma-separated list of names, of `none`, of `all` that the world can do, or `swarm`.
+    """Return the package for a value of `--nemesis`: comma-separated names, `none`, `all` or `swarm`.
 
-    A name may have a target behind a colon (`kill:leader`), and may be anybody's nemesis (`module:Class`).
-    Raises NemesisError for what is not known, or what the world cannot do. `told`: only to judge a run by,
-    for which nothing of anybody's own is imported. `forbidden`: why the world lacks capabilities, where
-    somebody could change it.
+    A name may have a target (`kill:leader`), or be a user's class (`module:Class`). If `told`, the package
+    only serves to check a stored run, and no user's class is imported. `forbidden` has the remedy for each
+    missing capability that the user could enable. Raises NemesisError for an unknown name, or a fault that
+    the world lacks.
     """
     if nodes < 2:
         capabilities -= _OF_LINKS
@@ -98,7 +98,7 @@ def package(
 def _targets(
     names: str, wanted: Sequence[str], known: Mapping[str, Factory]
 ) -> Mapping[str, tuple[str, ...]]:
-    """By the nemeses' names, whom they are to hit; nobody: whomever they can."""
+    """Return the targets that are named for each nemesis. An empty tuple means all of its targets."""
     found: dict[str, tuple[str, ...]] = {}
     unknown = []
     for one in wanted:
@@ -118,6 +118,6 @@ def _targets(
 
 
 def _in_order(names: Iterable[str], known: Mapping[str, Factory], told: bool) -> Mapping[str, Factory]:
-    """The factories of these names, as they heal: those of somebody's own first."""
+    """Return the factories of these nemeses in the order of healing, which begins with the user's own."""
     others = {name: custom.factory(name, told) for name in names if name not in known}
     return {**others, **{name: known[name] for name in known if name in names}}

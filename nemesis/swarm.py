@@ -1,9 +1,8 @@
-"""Swarm: every seed another mixture of faults, some kinds left out and the others in other proportions.
+"""`swarm`: a different mixture of faults for each seed.
 
-A run with every fault all the time hides what only shows when one of them stays away (Groce et al., "Swarm
-Testing", ISSTA 2012). So a seed draws which kinds there are, how often each comes and how long it lasts, and
-whether the cluster has to recover with some nodes missing; and one seed in eight goes beyond what any system
-can promise to survive (disks that fill up, fail and rot), where nothing but safety is judged.
+Some bugs show only while one kind of fault is absent (Groce et al., "Swarm Testing", ISSTA 2012). So a seed
+draws the kinds, their frequency and length, and whether the cluster has to recover with some nodes missing.
+One seed in eight also has broken disks, which no system promises to survive, so only safety is checked.
 """
 
 from __future__ import annotations
@@ -22,13 +21,13 @@ from splitbrain.nemesis.kill import kill
 from splitbrain.nemesis.schedule import PERIODS, Timing
 
 CHANCE = 0.45
-"""That a kind of fault takes part."""
+"""The probability that a kind of fault is included."""
 BEYOND = 1 / 8
 """The share of seeds that go beyond what a system promises to survive."""
 LATER = ("membership", "maintenance")
-"""Kinds that came when there were seeds already."""
+"""The kinds that have random streams of their own, so that they do not change a seed's other draws."""
 CORE = 1 / 3
-"""The share of the others in which a majority has to recover alone."""
+"""The share of the seeds without broken disks in which a majority has to recover alone."""
 
 
 def swarm(
@@ -39,7 +38,8 @@ def swarm(
     forbidden: Mapping[str, str],
     moment: str = "",
 ) -> Package:
-    """The mixture that a seed draws, of what the world can do. `forbidden`: as in `nemesis.package`."""
+    """Return the mixture that the seed draws from the world's faults. `forbidden`: as in
+    `nemesis.package`."""
     random = Random(f"{seed}/swarm")
     lacking = {
         name: factory(nodes, timing, Random(0), capabilities).capabilities - capabilities
@@ -48,7 +48,6 @@ def swarm(
     factories = {name: factory for name, factory in registry().items() if not lacking[name]}
     if not factories:
         raise NemesisError(f"swarm: {incapable(frozenset().union(*lacking.values()), forbidden)}")
-    # Of their own, so that seeds from before they were there draw the same else.
     later = [name for name in LATER if name in factories and Random(f"{seed}/swarm/{name}").random() < CHANCE]
     changes = "membership" in later
     others = [name for name in factories if name not in LATER]
@@ -73,6 +72,6 @@ def swarm(
         name: incapable(needed, forbidden) for name, needed in lacking.items() if needed & forbidden.keys()
     }
     made = compose(packages, name="swarm", skipped=skipped, moment=moment)
-    # Nobody asked for one of them by its name.
+    # The user named no kind, so it is enough if any of them takes effect.
     asked = (frozenset[str]().union(*made.asked),)
     return replace(made, core=Operation("start-kill", "minority") if core else None, asked=asked)

@@ -1,11 +1,11 @@
-"""Target specifications: `one`, `minority`, `majority`, `leader`, `next-leader`, `all` and `datacenter`. They
-are looked up when the fault comes.
+"""Resolves a target to nodes, at the time of the fault.
 
-A specification never names a node, so that a test fits any cluster. (A scenario does, to repeat what one
-came to: `{"nodes": [...]}`, as the completion of the fault says it.) `leader` waits a little for there to be
-one; a cluster without any is no reason to spare it, so another node is taken then, and the history says so.
-`next-leader` first waits a little for the present one to be given up. So it is with whom another fault has
-ended already: among many faults each kind has to hit somebody.
+The targets are `one`, `minority`, `majority`, `leader`, `next-leader`, `all` and `datacenter`. They name no
+node, so a test fits any cluster. Only a scenario names nodes, with the `{"nodes": [...]}` of a recorded
+fault.
+
+`leader` waits briefly for a leader, and `next-leader` first waits briefly for the present one to step down.
+If there is no leader, or the target's nodes are dead, another node is hit, and the history records that.
 """
 
 from __future__ import annotations
@@ -25,44 +25,45 @@ from splitbrain.nemesis.sequences import POSITION
 
 PROCESS_TARGETS = ("leader", "one", "minority", "majority", "all")
 DATACENTER = "datacenter"
-"""All nodes of one of several."""
+"""The target that means all nodes of a random datacenter."""
 
 ALL_DOWN = "all_down"
 """The field that is true in the completion of a fault that found no running node."""
 
 _LEADER_PATIENCE = 3.0
-"""Seconds: an election under way is over by then."""
+"""The seconds to wait for a leader. An election that is under way is over by then."""
 
 _LEADER_POLL = 0.1
 
 _REIGNS = (0.0, 0.1, 1.0)
-"""Seconds that a next leader may lead at most: about what a message takes, on fast links and on slow ones."""
+"""The upper bounds, in seconds, of the time from a next leader's election to its fault. They are about the
+time that a message takes on fast and on slow links."""
 
 
 def home(environment: Environment) -> Options:
-    """The datacenter whose servers a fault hits: each has a leader, and a majority of its own."""
+    """Return the datacenter whose servers a fault hits. It is drawn, unless the environment has one."""
     if environment.where is not None:
         return environment.where
     apart = environment.options.apart()
-    # Nothing is drawn where there is no choice: every seed goes on as it did.
+    # Draw only if there is a choice, so that the seeds of one datacenter keep their meaning.
     return environment.random.choice(apart) if len(apart) > 1 else apart[0]
 
 
 def at_home(environment: Environment) -> Environment:
-    """The same, once a datacenter is chosen."""
+    """Return the environment with its datacenter fixed, so that later calls of `home` agree."""
     return environment if environment.where else replace(environment, where=home(environment))
 
 
 def servers(environment: Environment) -> Sequence[str]:
-    """Those that a fault hits."""
+    """Return the servers of the datacenter that a fault hits."""
     where = home(environment)
     return where.nodes[: where.servers]
 
 
 async def leader(environment: Environment, target: str = LEADER) -> tuple[str, dict[str, Any]]:
-    """The node that `leader` or `next-leader` means now, and what else the history should say about it.
+    """Return the node that `leader` or `next-leader` means, and any further fields for the history.
 
-    The next leader is taken soon after it is elected; it is who leads now, if that one goes on.
+    `next-leader` means a leader soon after its election, or the present leader if it does not step down.
     """
     environment = at_home(environment)
     if target != LEADER:
@@ -89,13 +90,13 @@ def find_at_position(environment: Environment, target: str) -> str:
 
 
 def datacenter(environment: Environment) -> Sequence[str]:
-    """The nodes of any one."""
+    """Return the nodes of a random datacenter."""
     return environment.random.choice(environment.options.apart()).nodes
 
 
 async def _present_leader(environment: Environment) -> tuple[str, dict[str, Any]]:
     cluster = environment.cluster
-    # A system whose adapter has no `leader` never names one: a fault that waited for it would be a short one.
+    # An adapter without `leader` never names one, so waiting would only shorten the fault.
     named = getattr(type(environment.system), "leader", None) is not System.leader
     try:
         async with asyncio.timeout(_LEADER_PATIENCE if named else 0):
@@ -118,7 +119,7 @@ async def _present_leader(environment: Environment) -> tuple[str, dict[str, Any]
 
 
 async def _end_of_reign(environment: Environment) -> None:
-    """Wait until the present leader leads no more, if there is one; a little, at most."""
+    """Wait briefly until the present leader, if there is one, has lost its leadership."""
     present = await ask_for_leader(environment)
     try:
         async with asyncio.timeout(_LEADER_PATIENCE):
@@ -136,26 +137,27 @@ async def ask_for_leader(environment: Environment) -> str | None:
 
 
 async def unwritten(environment: Environment, nodes: Sequence[str]) -> dict[str, Any]:
-    """What the history should say of a fault of these disks: which nodes have never written there, and
-    have nothing to lose."""
+    """Return the history's field for those of the nodes that never wrote to their disks, and can lose
+    nothing."""
     found = [node for node in nodes if not await environment.cluster.has_written(node)]
     return {"unwritten": found} if found else {}
 
 
 def kinds(nodes: int, *possible: str) -> list[str]:
-    """Those of the specifications that mean somebody: of fewer than three nodes there is no minority."""
+    """Return those of the targets that exist in this cluster. Fewer than three nodes have no minority."""
     return [target for target in possible if nodes >= 3 or target != "minority"]
 
 
 def name(target: Any) -> Any:
-    """What the history says of a target: its specification, whether or not it was spelt out."""
+    """Return a target's name for the history, whether the target is a name or a recorded value."""
     return target.get("target", "given") if isinstance(target, Mapping) else target
 
 
 async def processes(
     environment: Environment, target: str | Mapping[str, Any]
 ) -> tuple[list[str], dict[str, Any]]:
-    """The running nodes that the specification means now, in the cluster's order, and what else to say."""
+    """Return the running nodes that a target means, in the cluster's order, and any further fields for the
+    history."""
     environment = at_home(environment)
     cluster, random = environment.cluster, environment.random
     possible = servers(environment)

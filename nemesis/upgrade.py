@@ -1,8 +1,8 @@
-"""`upgrade`: nodes go over to another program or configuration, one after the other, under load; and back.
+"""`upgrade`: switches nodes to another program or configuration, one by one and under load, and back again.
 
     --nemesis=upgrade --upgrade-to=/opt/next/etcd --upgrade-to=snapshot-count=100
 
-Who is started again meanwhile, by whatever fault, runs what it ran before.
+A node that another fault restarts meanwhile keeps the version that it was running.
 """
 
 from __future__ import annotations
@@ -22,12 +22,13 @@ from splitbrain.nemesis import targets
 from splitbrain.nemesis.schedule import Timing, faults
 
 _PATIENCE_SECONDS = 5.0
-"""How long is waited for everybody to be ready before the next is upgraded. Other faults may forbid it: who
-has waited in vain waits for nobody else, or every other fault would come too late."""
+"""How long to wait for the cluster to be ready before the next node is switched. Other faults may prevent
+readiness, so after one timeout the remaining nodes do not wait. Otherwise all other faults would be late."""
 
 
 class Upgrade:
-    """The nemesis: `start-upgrade` with a target as its value; `stop-upgrade` takes all back."""
+    """The nemesis for upgrades. The value of `start-upgrade` is a target, and `stop-upgrade` switches all
+    back."""
 
     fs = frozenset({"start-upgrade", "stop-upgrade"})
 
@@ -51,7 +52,7 @@ class Upgrade:
         patience = min(_PATIENCE_SECONDS, system.recovery_bound(environment.options))
         for node in nodes:
             environment.changed[node] = options
-            await cluster.resume(node)  # who is paused does not hear that it is to stop
+            await cluster.resume(node)  # a paused process does not handle the signal to stop
             await cluster.stop(node)
             try:
                 if not cluster.running(node):
@@ -66,7 +67,7 @@ class Upgrade:
 
 
 def upgrade(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
-    """All in turn, or some, so that two versions live together for a while."""
+    """Return the package that upgrades all nodes, or only some, so that two versions run side by side."""
     possible = targets.kinds(nodes, "all", "minority", "one")
     return Package(
         name="upgrade",

@@ -1,4 +1,4 @@
-"""One run as a whole, from its record to its report: driven, judged, and written down."""
+"""Executes one run: performs it, checks its history and writes its report."""
 
 from __future__ import annotations
 
@@ -34,9 +34,9 @@ class Missing(Exception):
 
 
 def lacking(test: Test, world: World) -> str | None:
-    """What this machine lacks for the run, and how to get it; None if it has everything."""
+    """Return what this machine lacks for the run and how to get it, or None."""
     missing = world.missing()
-    if missing is None and not world.foreign:  # what a foreign node lacks shows when it is started
+    if missing is None and not world.foreign:  # on a remote node, a missing program shows at its start
         missing = test.system.missing(test.options)
     return missing
 
@@ -54,16 +54,15 @@ def execute(
     is_trial: bool = False,
     crowding: Crowding | None = None,
 ) -> tuple[Path, Results]:
-    """Do the run that the record describes, show its progress, and return its folder and what came out.
+    """Perform the run that the record describes, show its progress, and return its directory and results.
 
-    `soon`: the workloads of the runs that may follow; what judges them is compiled meanwhile.
-    `began`: called with the folder, before the first operation.
-    `is_trial`: a run that passes gets no report and no scenario, and the caller refreshes the index and
-    compiles the kernels ahead.
+    `soon`: the workloads of the next runs, whose kernels are compiled meanwhile.
+    `began`: called with the run's directory, before the first operation.
+    `is_trial`: a run that passes gets no report and no scenario. The caller refreshes the index.
     `crowding`: excuses time bounds that are missed on a saturated machine.
 
-    Raises Missing; StoreError or Unwritable if there is no room for a single event; KeyboardInterrupt if
-    Ctrl-C came before the first operation, or twice.
+    Raises Missing; StoreError or Unwritable if not even one event can be written; and KeyboardInterrupt after
+    Ctrl-C before the first operation, or a second Ctrl-C.
     """
     if (missing := lacking(test, world)) is not None:
         raise Missing(missing)
@@ -124,7 +123,7 @@ def _drive(
     stop_on_violation: bool,
     crowding: Crowding | None,
 ) -> tuple[Sequence[Problem], Phases]:
-    """The run itself."""
+    """Run the test with a progress display, and return its problems and the boundaries of its phases."""
     progress = Progress(test.name, test.nemesis.marks, terminal)
     if isinstance(world, Configurable):
         world.tell = progress.say
@@ -144,7 +143,7 @@ def _drive(
     except Unwritable as error:
         if not (directory / "history.jsonl").exists():
             raise
-        # What was recorded is judged, as after any other end.
+        # The history so far is still checked.
         advice = "free some space, or choose another folder with --store=DIR"
         return [Problem("store", f"The run was cut short: {error}; {advice}")], phases
     except asyncio.CancelledError:

@@ -1,4 +1,4 @@
-"""A cluster that is kept as it was when it broke a promise, for a person to look at."""
+"""Keeps a cluster running after a violation, so that the user can inspect it."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from splitbrain.harness.worlds import Cluster, Enterable
 
 
 async def keep(broken: str, cluster: Cluster, say: Callable[[str], None], terminal: int) -> None:
-    """Say what was broken, where the nodes are and how to enter them, and wait until Enter is pressed.
+    """Print the violation, the nodes and the commands to enter them, and wait until Enter is pressed.
 
-    `terminal`: a file descriptor; if it is no terminal, nobody can press anything, and this returns at once.
+    Return at once if the file descriptor `terminal` is not a terminal.
     """
     say(f"Stopped at the first violation, {broken}")
     for node in cluster.nodes:

@@ -1,15 +1,13 @@
-"""Compiles kernels while a run goes on, so that there are fewer to compile when it is judged.
+"""Compiles the checkers' kernels in the background, so that fewer are left to compile when a run ends.
 
 Theory of operation
 -------------------
-A process of its own, at the lowest priority there is, does short runs in memory and judges them like any
-other. What it compiles for that is kept (`harness.kernels.cache`), and is there when the real run is judged.
-A workload that it is done with is marked in the same folder, so that this happens once for each state of the
-sources.
+A separate process at the lowest priority does short runs in memory and checks them. The kernels that this
+compiles are cached (`harness.kernels.cache`). A marker file in the cache records each finished workload, so
+the work is done once for each state of the sources.
 
-It only ever saves time. Nobody waits for it: it ends with the run that it is beside, whatever it does then,
-and kernels that are still missing are compiled where they are needed, with nobody in the way. It also ends if
-whoever began it dies, however that happens: its standard input is closed then.
+No run waits for the process. It is killed when the run ends, and the run compiles any kernel that is still
+missing. If its parent dies, its standard input closes, and it exits.
 """
 
 from __future__ import annotations
@@ -30,11 +28,13 @@ from splitbrain import ROOT
 from splitbrain.harness.kernels import cache
 
 _SEARCH = "search"
-"""No workload, but what linearizability takes where values repeat. Seldom needed, so it comes last."""
+"""The pseudo-workload for the kernels of the linearizability search. They are seldom needed, so it comes
+last."""
 
 
 class Ahead:
-    """The process, if there is anything for it to do. The kernels of the first workload come first."""
+    """A handle on the warm-up process, which compiles the workloads' kernels in order. None starts if all are
+    cached."""
 
     def __init__(self, workloads: Sequence[str]) -> None:
         self._process: subprocess.Popen[bytes] | None = None
@@ -50,13 +50,13 @@ class Ahead:
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
                 env=os.environ | {"PYTHONPATH": path},
-                start_new_session=True,  # Ctrl-C is not for it
+                start_new_session=True,  # keeps Ctrl-C away from it
             )
         except OSError:
             pass
 
     def close(self) -> None:
-        """End the process."""
+        """Kill the warm-up process."""
         process, self._process = self._process, None
         if process is None:
             return
@@ -79,7 +79,7 @@ def compiling_alone(workload: str) -> Iterator[None]:
 
 
 def _kill_group(leader: int) -> None:
-    """End the process, and those that it has begun for its checkers."""
+    """Kill a process and the checkers' processes that it has started."""
     if hasattr(os, "killpg"):
         os.killpg(leader, signal.SIGKILL)
     else:
@@ -98,7 +98,7 @@ def _main(workloads: Sequence[str]) -> None:
     if sys.platform == "linux":
         from splitbrain.harness.worlds import linux
 
-        linux.continue_without_parent()  # a process that is stopped does not see that its input is closed
+        linux.continue_without_parent()  # a stopped process would not see its input close
     if hasattr(os, "SCHED_IDLE"):
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
     elif hasattr(os, "nice"):
@@ -109,19 +109,20 @@ def _main(workloads: Sequence[str]) -> None:
             if not _mark(workload).exists():
                 try:
                     _judge_a_search() if workload == _SEARCH else _judge_a_run(workload)
-                finally:  # what did not work now will not work the next time
+                finally:  # a failure would only repeat
                     _mark(workload).touch()
 
 
 def _end_with_parent() -> None:
-    """With every process that was started for a checker."""
+    """Wait until standard input closes, and then kill this process and its children."""
     os.read(0, 1)
     _kill_group(os.getpid())
 
 
 @contextmanager
 def _alone(workload: str) -> Iterator[None]:
-    """Of several such processes, as under pytest-xdist, one works on it, and the next finds its kernels."""
+    """Hold a file lock for `workload` within a block, so that parallel processes do not compile the same
+    kernels."""
     try:
         import fcntl
     except ImportError:
@@ -133,7 +134,8 @@ def _alone(workload: str) -> Iterator[None]:
 
 
 def _judge_a_run(workload: str) -> None:
-    """One that loses writes: evidence has kernels of its own."""
+    """Check a short run of the workload. The run loses writes, because producing evidence needs further
+    kernels."""
     from splitbrain.harness import registry, store
     from splitbrain.harness.assembly import checkers_of, test_of
     from splitbrain.harness.history import History
@@ -161,7 +163,7 @@ def _judge_a_run(workload: str) -> None:
 
 
 def _judge_a_search() -> None:
-    """Two writes of the same value, and a read that cannot be of both."""
+    """Check a history with a repeated value, which forces the linearizability checker to search."""
     from splitbrain.harness.assembly import checkers_of, test_of
     from splitbrain.harness.history import History, Op
     from splitbrain.harness.run.checking import judge

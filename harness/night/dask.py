@@ -1,11 +1,11 @@
-"""Nights on more machines than this one: entries are done by the workers of a Dask cluster.
+"""Runs a night's entries on the workers of a Dask cluster.
 
 Rules
 -----
-1. A worker does an entry as this machine would, in a process of its own (`harness.night.process`) and a store
-   of its own, which comes back as a whole. Nothing has to be shared but the installed packages.
-2. What a worker that dies was at is given to another one by the scheduler. A result comes but once.
-3. Who is not asked for any longer, since the night was interrupted or killed, ends in good order.
+1. A worker runs an entry in a child process (`harness.night.process`) with a temporary store, and sends the
+   runs back as an archive. The machines need to share only the installed packages.
+2. Dask's scheduler gives the entry of a dead worker to another one. Each result arrives only once.
+3. If the night is interrupted or killed, the workers end their entries gracefully.
 """
 
 from __future__ import annotations
@@ -30,15 +30,15 @@ from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.workers import dask
 
 _LOOK_SECONDS = 1.0
-"""How often a worker looks whether its result is still wanted."""
+"""How often a worker checks whether its task was cancelled."""
 
 
 class Result(msgspec.Struct):
-    """What comes back of an entry."""
+    """A worker's result for one entry."""
 
     entry: EntryRecord
     runs: bytes
-    """The folders of its runs, as a compressed tar file."""
+    """The directories of the entry's runs, as a compressed tar file."""
 
 
 class _UnsafeResult(Exception):
@@ -46,14 +46,14 @@ class _UnsafeResult(Exception):
 
 
 class Cluster:
-    """Implements `harness.night.process.Machines`."""
+    """The workers of a Dask cluster. Implements `harness.night.process.Machines`."""
 
     def __init__(self, address: str) -> None:
         """Raises `harness.workers.dask.NoCluster`."""
         self._client = dask.connect(address)
 
     def room(self) -> int:
-        """One for each thread of a worker; while there is none, one that waits for it."""
+        """Return the number of the workers' threads, or 1 while there is no worker."""
         return dask.threads(self._client)
 
     def begin(self, job: Job, output: Path) -> Remote:
@@ -64,7 +64,7 @@ class Cluster:
 
 
 class Remote:
-    """Implements `harness.night.process.Worker`."""
+    """An entry that runs on a Dask worker. Implements `harness.night.process.Worker`."""
 
     def __init__(self, client: Any, job: Job) -> None:
         self._root = Path(job.store)
@@ -79,10 +79,10 @@ class Remote:
         if self._heard:
             return None
         self._heard = True
-        self.stdout.read(1)  # there is an end, and nothing before it
+        self.stdout.read(1)  # waits until the pipe is closed; nothing is ever written
         try:
             result = msgspec.msgpack.decode(self._future.result(), type=Result)
-        except Exception as error:  # whatever it is, of whatever machine: it is told
+        except Exception as error:  # any error of the worker becomes the entry's reason
             self._died = (
                 "stopped by Ctrl-C" if self._future.cancelled() else f"{type(error).__name__}: {error}"
             )
@@ -108,7 +108,7 @@ class Remote:
 
 
 def _unpack(result: Result, root: Path) -> None:
-    """Put the runs into the store, under the names that they have, or else the next that are free."""
+    """Extract the runs into the store. A run whose name is taken gets the next free one."""
     with tarfile.open(fileobj=io.BytesIO(result.runs)) as archive:
         for run in result.entry.runs:
             if run.folder is None:
@@ -167,7 +167,7 @@ def _relative(name: str) -> str:
 
 
 def _do(asked: bytes) -> bytes:
-    """Do an entry; a `Result`."""
+    """Run an encoded `Job`, and return the encoded `Result`."""
     from distributed import get_worker
 
     worker: Any = get_worker()

@@ -1,12 +1,11 @@
-"""What is done first in a night that may be too short for everything.
+"""Orders the entries of a night, whose budget may be too short for all of them.
 
 Rules
 -----
-1. What failed when it was last done comes first, and with the seed that it failed with: whether a bug is
-   still there is the question of every morning.
-2. Then comes what was never done, and then what was not done for the longest, so that a plan that is too long
-   for one night is done in several.
-3. Among equals the harder faults come first: they find more.
+1. Entries that failed last time come first, with the failing seed, to show whether the bug is still there.
+2. Entries that never ran come next, and then those that have waited longest. So several nights together cover
+   a plan that is too long for one.
+3. Within each group, entries with more kinds of fault come first, because they find more.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ _HARDEST = ("all", "swarm")
 
 
 class _Last(NamedTuple):
-    """What is known of an entry from earlier nights."""
+    """The latest result of an entry in an earlier night."""
 
     nights_ago: int
     entry: EntryRecord
@@ -32,17 +31,18 @@ class _Last(NamedTuple):
 
     @property
     def seed(self) -> int:
-        """Of the run that failed."""
+        """The seed of the run that failed, or else the entry's seed."""
         failed = (run.seed for run in self.entry.runs if run.outcome not in (None, *KEPT))
         return next((seed for seed in failed if seed is not None), self.entry.seed)
 
 
 def arrange(entries: Iterable[EntryRecord], earlier: Sequence[NightRecord]) -> list[EntryRecord]:
-    """The entries in the order in which they are done. `earlier`: the nights before, the newest first."""
+    """Return the entries in the order in which to run them. `earlier`: the previous nights, the newest
+    first."""
     last: dict[tuple[str, ...], _Last] = {}
     for ago, night in enumerate(earlier, 1):
         for entry in night.entries:
-            if entry.outcomes:  # also if it was killed while it did the same again
+            if entry.outcomes:  # even if it was killed during a rerun
                 last.setdefault(entry.key, _Last(ago, entry))
     arranged = []
     for entry in entries:
@@ -65,7 +65,7 @@ def _turn(known: _Last | None) -> tuple[int, int]:
 
 
 def _hardness(nemesis: str) -> int:
-    """How many kinds of fault there are."""
+    """Return the number of kinds of fault in a nemesis. `all` and `swarm` count as the most."""
     if nemesis == "none":
         return 0
     return 99 if nemesis in _HARDEST else len(nemesis.split(","))

@@ -73,12 +73,13 @@ workload = "all"
 nemesis = "swarm"
 seeds = 100
 """
-"""What runs where nobody has a plan."""
+"""The plan of a night without a plan file."""
 
 HUNT_BUDGET = "10min"
 
 _KEYS = ("system", "world", "workload", "nemesis")
-"""What a run is known by from night to night, besides its options."""
+"""The options that are fields of an entry. Together with its other options, they identify it across
+nights."""
 _UNITS = {"": 1.0, "s": 1.0, "min": 60.0, "m": 60.0, "h": 3600.0}
 _DURATION = re.compile(r"(?:[\d.]+(?![\d.])\s*(?:(?:h|min|m|s)\s*)?)+")
 """Each text matches in one way only. Otherwise a long number takes exponential time to refuse."""
@@ -88,7 +89,7 @@ _MESSAGE_LENGTH_MAX = 1000
 
 
 class PlanError(Exception):
-    """The plan makes no sense: the message says where, and why."""
+    """The plan is invalid. The message gives the place and the reason."""
 
     def __str__(self) -> str:
         """Return one line of bounded length: the message may quote any value of the file."""
@@ -109,22 +110,20 @@ class PlannedHunt:
 
 @dataclass(frozen=True)
 class Plan:
-    """What is to be done in a night."""
+    """A parsed plan, with its tables expanded into entries and hunts."""
 
     record: PlanRecord
     budget_seconds: float
     entries: list[EntryRecord]
-    """In the order of the file."""
+    """The entries in the order of the file."""
     hunts: Sequence[PlannedHunt] = ()
 
 
 def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
-    """The plan in the file, or the built-in one.
+    """Read the plan at `path`, or the built-in plan. Raises PlanError.
 
-    `given`: options of the command line; they hold for every run, in place of the plan's.
-    `seed`: what every run begins with.
-
-    Raises PlanError.
+    `given` has the command line's options, which override the plan's in every run. `seed` is the seed of
+    every run.
     """
     name = "the built-in plan" if path is None else str(path)
     try:
@@ -222,7 +221,7 @@ def _check_combinations(tables: list[dict[str, Any]], kind: str = "runs") -> Non
 
 
 def duration(text: object) -> float:
-    """Seconds, of "8h", "1h30min", "45 min", or a number of them. Raises PlanError."""
+    """Parse a time such as "8h", "1h30min", "45 min" or a plain number into seconds. Raises PlanError."""
     if _DURATION.fullmatch(str(text)):
         parts = re.findall(r"([\d.]+)\s*([a-z]*)\s*", str(text))
         try:
@@ -235,7 +234,7 @@ def duration(text: object) -> float:
 
 
 def options_of(entry: EntryRecord, store: Path) -> Options:
-    """The options of the command line that an entry stands for."""
+    """Return the parsed options of an entry's run."""
     words = [f"--{key}={getattr(entry, key)}" for key in _KEYS]
     return parsed([*words, *entry.options, f"--seed={entry.seed}", f"--store={store}"])
 
@@ -244,7 +243,7 @@ def options_of(entry: EntryRecord, store: Path) -> Options:
 
 
 def _entries(table: dict[str, Any], given: Sequence[str], seed: int) -> Iterator[EntryRecord]:
-    """Every run that one [[runs]] means. Raises PlanError, WrongOption, UnknownName."""
+    """Yield an entry for each combination of a [[runs]] table. Raises PlanError, WrongOption, UnknownName."""
     from splitbrain import workloads
 
     known = names("plan")
@@ -293,8 +292,10 @@ def _names_simulator(table: dict[str, Any]) -> bool:
 
 
 def _survey(given: Sequence[str], seed: int) -> Iterator[EntryRecord]:
-    """The rows of the survey. A row's result is known only for its own options, so `given` selects rows and
-    does not change them."""
+    """Yield an entry for each row of the survey that has the `given` options.
+
+    A row's result is known only for its own options, so `given` selects rows and does not change them.
+    """
     for system, known in registry.known(()):
         words = [f"--system={system}", f"--world={REAL_WORLD}", *shlex.split(known.run)]
         if set(given) <= set(words):
@@ -305,7 +306,7 @@ def _survey(given: Sequence[str], seed: int) -> Iterator[EntryRecord]:
 
 
 def _words(key: str, item: Any) -> list[list[str]]:
-    """What a key may say on the command line: a list of words for each of its values."""
+    """Return the command-line words for each alternative value of a key."""
     items = item if isinstance(item, list) else [item]
     if not items or any(isinstance(one, dict | list) for one in items):
         raise PlanError(f"{key}: must be a value or a non-empty list, not {item!r}")
@@ -340,7 +341,7 @@ def entry_of(options: Options, workload: str, seed: int, seeds: int = 1) -> Entr
 
 
 _ELSEWHERE = tuple(f"--{name}=" for name in _KEYS)
-"""What an entry says by itself."""
+"""The prefixes of the options that an entry stores as fields."""
 
 
 def _check_nemesis(options: Options) -> None:
@@ -370,5 +371,5 @@ def _check_nemesis(options: Options) -> None:
 
 
 def given(options: Options) -> list[str]:
-    """What a command line says of every run of a night."""
+    """Return the options of the command line that apply to every run of a night."""
     return changed(options, "plan")

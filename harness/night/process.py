@@ -1,4 +1,4 @@
-"""One entry at work in a process of this machine: `harness.night.work`, from its other side."""
+"""The scheduler's side of a worker process on this machine. `harness.night.work` is the worker's side."""
 
 from __future__ import annotations
 
@@ -19,55 +19,55 @@ from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.workers import capacity
 
 _NICE = 10
-"""Of simulated runs: a tenth of what a real one gets where both want more than there is."""
+"""The niceness of simulated runs. On a busy machine they get a tenth of the processor time of a real run."""
 _MEMORY_BYTES = 1 << 30
-"""Of one entry: agents, history, and whatever judges it."""
+"""The memory that one entry is assumed to need, for its agents, history and checkers."""
 _OUTPUT_LINES = 3
-"""Told of a process that died."""
+"""How many of a dead worker's last lines of output are reported."""
 
 
 class Worker(Protocol):
-    """Whatever is at work on one entry."""
+    """The scheduler's handle on the worker that runs one entry."""
 
     @property
     def stdout(self) -> IO[bytes]:
-        """Can be read when `heard` need not wait."""
+        """A stream that becomes readable when `heard` would not block."""
         ...
 
     def heard(self) -> EntryRecord | None:
-        """Wait for the entry as it is now; None if it has ended."""
+        """Wait for the worker's next update of the entry. Return None if the worker has ended."""
         ...
 
     def go_on(self) -> None:
-        """What it told has been written down."""
+        """Let the worker continue, after its update was recorded."""
         ...
 
     def interrupt(self) -> None:
-        """Have it end in good order."""
+        """Ask the worker to end gracefully."""
         ...
 
     def end(self) -> str | None:
-        """Wait for its end; how it died, if it did."""
+        """Wait for the worker to exit. Return how it died, or None if it exited normally."""
         ...
 
 
 class Machines(Protocol):
-    """Where entries are done."""
+    """The machines on which entries run."""
 
     def room(self) -> int:
-        """For how many at once."""
+        """Return how many entries may run at once."""
         ...
 
     def begin(self, job: Job, output: Path) -> Worker:
-        """`output`: the file for what is said by one that dies. Raises OSError."""
+        """Start a worker for the job. `output` is the file for its standard error. Raises OSError."""
         ...
 
 
 class ThisMachine:
-    """Implements `Machines`."""
+    """This machine, with a fixed number of entries at a time. Implements `Machines`."""
 
     def __init__(self, jobs: int | None = None) -> None:
-        """`jobs`: how many entries go on at once; None: as many as there are cores and memory for."""
+        """Allow `jobs` entries at a time; by default one for each core, if there is enough memory."""
         self.jobs = jobs
         self._room = jobs or max(1, min(capacity.cores(), int(capacity.memory() // _MEMORY_BYTES)))
 
@@ -79,7 +79,7 @@ class ThisMachine:
 
 
 class Process:
-    """Implements `Worker`."""
+    """A worker process on this machine. Implements `Worker`."""
 
     def __init__(self, job: Job, output: Path, server: ForkServer | None = None) -> None:
         self._output = output
@@ -105,7 +105,7 @@ class Process:
             self.stdin.write(line + b"\n")
             self.stdin.flush()
         except BrokenPipeError:
-            pass  # it is dead, which its other stream says, too
+            pass  # the worker is dead, which `heard` reports
 
     def interrupt(self) -> None:
         self._process.send_signal(signal.SIGINT)
@@ -141,7 +141,7 @@ def _start_interpreter(stderr: IO[bytes]) -> subprocess.Popen[bytes]:
 
 
 def settled(entry: EntryRecord, died: str | None) -> EntryRecord:
-    """The entry as it is once whatever was at work on it has ended."""
+    """Return the entry after its worker has exited. If it was still running, mark it as interrupted."""
     if entry.state == "running":
         entry.state, entry.reason = "interrupted", died or "its process ended too early"
     return entry

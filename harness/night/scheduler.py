@@ -1,18 +1,18 @@
-"""Does a night: its entries side by side, each in a process of its own.
+"""Runs a night's entries in parallel, each in its own process.
 
 Rules
 -----
-1. As many entries go on at once as there are cores, and memory for them. A simulated one, whose time is its
-   own, has a low priority, so that it takes little but what real ones leave. Two never share a host.
-2. The next is the first of the plan that would be over in time. But what failed on real processes is looked
-   for in the simulator next, if it is planned there: there it can be made small. And one that is simulated
-   goes well with one that is not: the one needs a processor all the time, the other hardly any.
-3. What a process tells is in the record before the process goes on; one that dies costs its own entry.
-   A hunt's record grows long, so trials that have not failed are saved in batches.
-4. However the night ends, its processes end first, and the record says what became of them. A night that was
-   killed takes them with it, and its record says the same (`harness.store.night.read`).
-5. Nothing begins where there is no room for what it would leave.
-6. A hunt's entries are drawn one at a time, whenever no planned entry is left that would be over in time.
+1. `Machines` decides how many entries run at once. A simulated entry has a low priority, because it does not
+   depend on real time. Two entries never share a host.
+2. The next entry is the first of the plan that fits in the remaining time, with two exceptions. After a
+   failure on real processes, the matching simulated entry goes next, because it can be shrunk. And a
+   simulated entry, which needs a processor all the time, is paired with a real one, which hardly does.
+3. A worker's update is saved before the worker continues, so its death costs only its own entry. A hunt's
+   record grows long, so trials that have not failed are saved in batches.
+4. However the night ends, its workers end first, and the record has their states. If the night is killed, its
+   workers die too, and `harness.store.night.read` reports them as interrupted.
+5. No entry starts without enough free disk space for its files.
+6. A hunt's entries are drawn one at a time, whenever no planned entry fits in the remaining time.
 """
 
 from __future__ import annotations
@@ -38,14 +38,14 @@ from splitbrain.harness.store import StoreError
 from splitbrain.harness.store.night import EntryRecord, Keeper
 
 _OVERHEAD_SECONDS = 20.0
-"""What a run takes besides its main phase: set-up, recovery, and whatever judges it."""
+"""The estimated time of a run besides its main phase: set-up, recovery and checking."""
 _SWEEP_SECONDS = 10.0
-"""With less a sweep is not worth its beginning."""
+"""The least time for which a sweep is worth starting."""
 _ROOM_BYTES = 64 << 20
-"""Of one entry, on the store's disk."""
+"""The free space that one entry needs on the store's disk."""
 _TRIAL_ROOM_BYTES = 1 << 30
-"""Of a trial on real processes. Systems reserve space for their logs, and crash if they cannot: a hunt would
-report that as a bug."""
+"""The free space that a trial on real processes needs. Systems reserve space for their logs, and crash if
+they cannot, which a hunt would report as a bug."""
 _DRAWS_MAX = 20
 """Trials that are drawn in search of one that would be over in time."""
 _POLL_SECONDS = 0.25
@@ -57,7 +57,7 @@ _LOOKED_FOR = "failed on real processes"
 
 
 class Conductor:
-    """A night that goes on. Once it has begun the keeper is its own."""
+    """The scheduler of one night. It closes the keeper when the night ends."""
 
     OUT_OF_TIME = "the night's time budget ran out"
 
@@ -70,7 +70,8 @@ class Conductor:
         drawn: Iterator[EntryRecord] | None = None,
         on_change: Callable[[int], None] = lambda number: None,
     ) -> None:
-        """`drawn`: the trials of a hunt. `on_change`: called with the number of an entry that has news."""
+        """Prepare the night. `drawn` yields a hunt's trials, and `on_change` gets the number of each updated
+        entry."""
         self._drawn = drawn
         self._on_change = on_change
         self.record = keeper.record
@@ -83,7 +84,7 @@ class Conductor:
             if entry.state not in ("done", "skipped")
         }
         self._workers: dict[int, Worker] = {}
-        """By the number of their entry."""
+        """The running workers, by the number of their entry."""
         self._selector = selectors.DefaultSelector()
         self._spent_before = self.record.spent_seconds
         self._began = time.monotonic()
@@ -91,15 +92,15 @@ class Conductor:
         self._is_saved = True
 
     def finished(self) -> Generator[EntryRecord, None, None]:
-        """Go on with the night; each entry as soon as it is over.
+        """Run the night, and yield each entry as soon as it has ended.
 
-        Raises StoreError if there is no room for more, and KeyboardInterrupt; then everything has ended, and
-        the night can be gone on with.
+        Raises StoreError if the disk is full, and KeyboardInterrupt. All workers have ended by then, and the
+        night can be resumed.
         """
         # The night's hunts may have spent some of the budget since this object was made.
         self._spent_before, self._began = self.record.spent_seconds, time.monotonic()
         for entry in self.record.entries:
-            if entry.state in ("running", "interrupted"):  # when the night was
+            if entry.state in ("running", "interrupted"):  # the night is being resumed
                 entry.state, entry.reason, entry.tried = "planned", "", 0
         terminal: TextIO = sys.stdout
         try:
@@ -117,14 +118,14 @@ class Conductor:
         finally:
             self._end()
             self._keeper.close()
-            index.refresh(self._root, terminal)  # it tells of what was planned, too
+            index.refresh(self._root, terminal)  # the index also shows entries that did not run
 
     def left(self) -> float:
-        """Seconds until the night is over."""
+        """Return the seconds that are left of the budget."""
         return self.record.budget_seconds - self._spent()
 
     def at_work(self) -> list[EntryRecord]:
-        """The entries that go on."""
+        """Return the running entries."""
         return [self.record.entries[number] for number in self._workers]
 
     def _spent(self) -> float:
@@ -144,10 +145,10 @@ class Conductor:
         if self.record.hunt is None or entry.failures or time.monotonic() >= self._next_save:
             self._save()
 
-    # --- Beginning
+    # --- Starting entries
 
     def _begin(self) -> bool:
-        """Begin what there is room for. Whether anything goes on."""
+        """Start as many entries as there is room for. Return whether any entry is running."""
         while len(self._workers) < self._machines.room() and (number := self._next()) is not None:
             free = shutil.disk_usage(self._root).free
             entry = self.record.entries[number]
@@ -202,7 +203,7 @@ class Conductor:
         return []
 
     def _next(self) -> int | None:
-        """The entry that is to begin now, if any is."""
+        """Return the number of the entry to start next, or None."""
         taken = {place for number in self._workers for place in self._demands[number].places}
         in_time = self._in_time() or self._draw()
         possible = [number for number in in_time if taken.isdisjoint(self._demands[number].places)]
@@ -215,7 +216,8 @@ class Conductor:
         return min(possible, key=later, default=None)
 
     def _look_for(self, over: EntryRecord) -> None:
-        """If it failed on real processes: rule 2."""
+        """If the entry failed on real processes, move the matching simulated entries to the front (rule
+        2)."""
         if over.world == SIMULATED_WORLD or over.outcome not in ("invalid", "crashed", "no liveness"):
             return
         for entry in self.record.entries:
@@ -223,10 +225,10 @@ class Conductor:
             if same and entry.world == SIMULATED_WORLD and entry.state == "planned":
                 entry.because = _LOOKED_FOR
 
-    # --- Hearing
+    # --- Receiving updates
 
     def _hear(self) -> Iterator[EntryRecord]:
-        """Wait until something is told, and write it down; those entries that are over now."""
+        """Wait for updates from the workers, save them, and yield the entries that have ended."""
         for number, worker in self._told():
             if worker is None:
                 self._look_for(self.record.entries[number])
@@ -240,7 +242,8 @@ class Conductor:
             self._save()
 
     def _told(self) -> Iterator[tuple[int, Worker | None]]:
-        """Wait until something is told, and put it into the record. None: that was the last."""
+        """Wait for updates, and put them into the record. Yield each entry's number and worker; None if it
+        has exited."""
         for key, _ in self._selector.select(None if self.record.hunt is None else _POLL_SECONDS):
             number: int = key.data
             worker = self._workers[number]
@@ -259,7 +262,7 @@ class Conductor:
             yield number, None
 
     def _end(self) -> None:
-        """Have everything end that goes on, in good order (at once if Ctrl-C is pressed again)."""
+        """End all workers gracefully, and record their last updates. A second Ctrl-C ends the wait."""
         for worker in self._workers.values():
             worker.interrupt()
         while self._workers:
@@ -270,17 +273,17 @@ class Conductor:
         self._try_to_save()
 
     def _try_to_save(self) -> None:
-        with suppress(StoreError):  # the disk may be full: then what was written before says the same
+        with suppress(StoreError):  # if the disk is full, the last saved record is still true
             self._save()
 
 
 @dataclass(frozen=True)
 class _Demand:
-    """What an entry needs."""
+    """The time and the hosts that an entry needs."""
 
     seconds: float
     places: frozenset[str]
-    """The hosts that its nodes are, if the plan names them."""
+    """The hosts that serve as the entry's nodes, if the plan names any."""
 
     @classmethod
     def of(cls, entry: EntryRecord, root: Path) -> _Demand:

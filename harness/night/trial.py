@@ -1,4 +1,4 @@
-"""What is noted of a hunt's trial, and which of its files are kept."""
+"""Extracts the statistics of a hunt's trial, and deletes the files that are not needed."""
 
 from __future__ import annotations
 

@@ -1,22 +1,22 @@
-"""What is done for one entry of a night, in a process of its own.
+"""The worker process that runs one entry of a night.
 
 Rules
 -----
-1. A run that fails is done again with its seed: a failure that does not always come is flaky. So is a run
-   that passes now and failed when it was last done: one quiet run mends nothing.
-2. In the simulator many seeds are tried without a trace of them. The first that fails, or else the first of
-   all, is run once more for its report; a failure is made small, and lies beside the report as a scenario and
-   as a test. The rerun uses the very record that was swept. If its outcome differs all the same, the swept
-   run is stored too, and decides the entry's outcome.
-3. Whatever is known is told at once, and nothing goes on until it is written down (`harness.night.scheduler`
-   does that): who is killed has lost nothing but what was under way.
-4. Ctrl-C and the end of the night's time are no failures: what there is by then is told, and judged.
-5. A hunt's trial is one run in any world. If it fails with a symptom that is new to the hunt, it is rerun
-   a few times, and only then are its nodes' disks kept. A run that passes keeps only its records.
+1. A failed run is repeated with its seed, to show whether the failure is flaky. So is a run that passes after
+   it failed in the last night, because one pass does not prove a fix.
+2. A simulated entry sweeps its seeds without storing them. The first failing seed, or else the first seed, is
+   run again for a report. A failure is shrunk, and saved beside the report as a scenario and as a test. The
+   rerun uses the record that was swept. If its outcome differs all the same, the swept run is stored too, and
+   decides the entry's outcome.
+3. The worker sends each update at once, and waits until `harness.night.scheduler` has recorded it. So a
+   killed worker loses only the run that was under way.
+4. Ctrl-C and the end of the budget are not failures. The history so far is checked and reported.
+5. A hunt's trial is one run in any world. If it fails with a symptom that is new to the hunt, it is rerun a
+   few times, and only then are its nodes' disks kept. A run that passes keeps only its records.
 
-The process speaks through its standard streams, in lines of JSON. It gets a `Job` and tells the entry as it
-is now, and gets an empty line for each that was written down. When its standard input ends, whoever began it
-is dead: then it ends, too, with everything that it has begun. What anything else prints is on standard error.
+The protocol is lines of JSON on the standard streams. The worker reads a `Job`, writes the entry after each
+change, and reads an empty line as the acknowledgement. If its standard input closes, the scheduler is dead,
+and the worker kills itself and its cluster. All other output goes to standard error.
 """
 
 from __future__ import annotations
@@ -46,17 +46,17 @@ from splitbrain.harness.store import Results, TestRecord, night
 from splitbrain.harness.store.night import EntryRecord, RunRecord
 
 SHRINK_SECONDS = 300.0
-"""What a failure is made small in, at most: others wait."""
+"""The time limit for shrinking a failure. Other entries are waiting."""
 
 _TOLD_SECONDS = 2.0
-"""How often a sweep tells how far it is."""
+"""How often a sweep reports its progress."""
 
 RERUNS = 3
-"""Of a trial that fails. In the simulator one is enough, because a seed determines the run."""
+"""How often a failed trial is rerun. In the simulator once is enough, because a seed determines the run."""
 
 
 class Trial(msgspec.Struct, kw_only=True):
-    """What a trial has to know of its hunt."""
+    """The part of a hunt's state that a trial needs."""
 
     known_causes: list[str]
     """The symptoms of the trials that had failed when this one began."""
@@ -69,17 +69,18 @@ class Trial(msgspec.Struct, kw_only=True):
 
 
 class Job(msgspec.Struct, kw_only=True):
-    """What a process is to do."""
+    """The entry that a worker is to run, with its store and its time limit."""
 
     entry: EntryRecord
     store: str
     seconds: float
-    """How much time there is. A run that has begun is not ended by it; seeds and what shrinks them are."""
+    """The time that is left of the budget. It limits sweeps, reruns and shrinking, but ends no run that has
+    begun."""
     trial: Trial | None = None
 
 
 class Work:
-    """An entry as it is done."""
+    """The execution of one entry. It passes the entry to `tell` after each change."""
 
     def __init__(self, job: Job, tell: Callable[[EntryRecord], None]) -> None:
         self.entry = job.entry
@@ -90,7 +91,7 @@ class Work:
         self._trial = job.trial
 
     def do(self) -> None:
-        """All of it, as far as it goes."""
+        """Run the entry with its reruns, and set its final state."""
         entry = self.entry
         try:
             if self._trial is not None:
@@ -110,7 +111,7 @@ class Work:
         self._tell(entry)
 
     def _interrupted(self, reason: str) -> None:
-        """It is to be done again, unless its outcome is known."""
+        """Mark the entry as interrupted, so that a resumed night repeats it, unless it has an outcome."""
         if self.entry.outcome is None:
             self.entry.state, self.entry.reason = "interrupted", reason
 
@@ -234,7 +235,7 @@ class Work:
         keep_run(directory, test_record, failed)
 
     def _shrink(self, folder: Path) -> None:
-        """Put what is left of the failure beside its report."""
+        """Shrink the failure, and write the smallest scenario beside its report."""
         smallest = scenario.read(folder / "scenario.json")
         deadline = min(self._deadline, time.monotonic() + SHRINK_SECONDS)
 
@@ -244,17 +245,17 @@ class Work:
 
         try:
             shrink.shrink(smallest, on_progress=keep, enough=lambda: time.monotonic() > deadline)
-        except shrink.NotFailing:  # what chance decided was not all spelt out
+        except shrink.NotFailing:  # the scenario lacks some of the run's random choices
             return
         except KeyboardInterrupt:
-            pass  # it might have become smaller yet
+            pass  # keep the smallest scenario so far
         (folder / night.SMALL).write_bytes(scenario.encode(smallest))
         (folder / night.SCRIPT).write_text(words.script(smallest) + "\n")
         (folder / night.TEST).write_text(words.test(smallest))
 
 
 def _cut_short(results: Results) -> str | None:
-    """Why the run says nothing, if it ended too early for reasons that have nothing to do with its system."""
+    """Return why the run was cut short, if Ctrl-C or a full disk ended it before it showed a failure."""
     whys = [problem.message for problem in results.problems if problem.kind in ("interrupted", "store")]
     return whys[0] if whys and results.outcome in ("unknown", *store.KEPT) else None
 
@@ -266,7 +267,7 @@ def main() -> None:
     """Do the job that arrives on standard input."""
     told = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)
-    # Unbuffered: of a buffer that a thread reads Python cannot let go when it ends.
+    # Unbuffered, because Python cannot exit while a daemon thread holds the lock of a buffer.
     orders = os.fdopen(os.dup(0), "rb", buffering=0)
     job = msgspec.json.decode(orders.readline(), type=Job)
     written: SimpleQueue[bytes] = SimpleQueue()

@@ -1,13 +1,12 @@
-"""From a history and what happened around it to the outcome of a run.
+"""Derives the outcome of a run from its history and its problems.
 
 Rules
 -----
-1. A checker that raises, or takes longer than it may, says `unknown`; it never takes the others down.
-2. The outcome is the weightiest of what is known: a broken promise is broken whatever else happened; then an
-   agent that crashed, a fault that was not injected, a system that did not come back; then doubt.
-3. Nothing is `valid` while there is any problem but an interruption. Faults that go beyond what a system can
-   survive excuse a system that does not serve, and no more: where a promise could not be judged, nothing is
-   known of it.
+1. A checker that raises or times out gives the verdict `unknown`, and does not affect the other checkers.
+2. The outcome is the most severe finding. In order: a broken promise, a failed set-up, a crashed agent, a
+   fault that was not injected, a system that did not recover, an unknown result.
+3. A run with any problem other than an interruption is not `valid`. Faults that no system has to survive
+   excuse only a system that does not serve. A promise that could not be checked stays unknown.
 """
 
 from __future__ import annotations
@@ -51,11 +50,11 @@ WEIGHT: Sequence[Outcome] = (
     "allowed",
     "valid",
 )
-"""The weightiest first."""
+"""The outcomes, the most severe first."""
 
 
 _EXCUSED = ("crash", "recovery", "no-success")
-"""Problems that count for nothing where the faults go beyond what a system can be expected to survive."""
+"""The problems that are ignored under faults that no system has to survive."""
 
 
 def judge(
@@ -64,10 +63,10 @@ def judge(
     problems: Sequence[Problem | ProblemRecord],
     safety_only: bool = False,
 ) -> Results:
-    """Check the history and weigh the verdicts and problems against each other.
+    """Check the history, and combine the verdicts and the problems into the results.
 
-    `safety_only`: the faults went beyond what a system can be expected to come back from, so that only what
-    must never happen counts, and trouble with the run itself.
+    `safety_only`: the faults were beyond what a system has to recover from, so only safety and the harness's
+    own problems count.
     """
     verdicts = [check(checker, history, CHECK_TIMEOUT) for checker in checkers]
     outcome, summary = weigh(verdicts, problems, safety_only)
@@ -86,11 +85,11 @@ def judge(
 def weigh(
     verdicts: Sequence[Verdict], problems: Sequence[Problem | ProblemRecord], safety_only: bool
 ) -> tuple[Outcome, str]:
-    """Return the outcome of a run with these verdicts and problems, and its weightiest reason."""
+    """Return the outcome of a run with these verdicts and problems, and the most severe reason for it."""
     exempt = [one.details.get("recovery exempt from", 0.0) for one in verdicts if one.recovery_exempt]
     excused_from = 0.0 if safety_only else min(exempt, default=0.0)
     safety_only = safety_only or bool(exempt)
-    # Problems first: of reasons that weigh the same, they are what the verdicts' doubt comes from.
+    # Problems come first, because they explain a verdict that is equally severe.
     reasons: list[tuple[Outcome, str]] = [
         (_BY_PROBLEM[problem.kind], problem.message)
         for problem in problems
@@ -123,9 +122,9 @@ def conclude(
     problems: Sequence[Problem | ProblemRecord],
     safety_only: bool = False,
 ) -> Results:
-    """Judge, and write verdicts.json and the report.
+    """Check the history, and write verdicts.json and the report.
 
-    What cannot be written does not hide the verdict, but nothing is green without it.
+    A failed write does not hide a failure, but it keeps the run from passing.
     """
     return publish(directory, judge(history, checkers, problems, safety_only))
 
@@ -136,7 +135,7 @@ def publish(directory: Path, results: Results) -> Results:
         store.write_results(directory, results)
         try:
             report.write(directory)
-        except Exception as error:  # whatever it is, the verdict is known, and must be told
+        except Exception as error:  # no error may hide the verdict
             _doubt(results, f"no report: {type(error).__name__}: {error}")
             store.write_results(directory, results)
     except store.StoreError as error:
@@ -145,7 +144,7 @@ def publish(directory: Path, results: Results) -> Results:
 
 
 def unanswered(results: Results) -> bool:
-    """Whether a run is in doubt for no other reason than that nobody was left to be asked."""
+    """Return whether the outcome is unknown only because the nodes had stopped responding."""
     return (
         results.outcome == "unknown"
         and all(problem.kind in _EXCUSED for problem in results.problems)
@@ -154,7 +153,7 @@ def unanswered(results: Results) -> bool:
 
 
 def _doubt(results: Results, message: str) -> None:
-    """Add trouble that came after the verdicts."""
+    """Add a problem of the harness that occurred after the checkers had finished."""
     problem = ProblemRecord(kind="harness", message=message)
     results.problems.append(problem)
     outcome = weightiest([results.outcome, _BY_PROBLEM[problem.kind]])
@@ -163,21 +162,21 @@ def _doubt(results: Results, message: str) -> None:
 
 
 def weightiest(outcomes: Iterable[Outcome]) -> Outcome:
-    """The one that decides; `unknown` of nothing."""
+    """Return the most severe outcome, or `unknown` if there is none."""
     return min(outcomes, key=WEIGHT.index, default="unknown")
 
 
 def outcome_of(verdict: Verdict) -> Outcome:
-    """What a verdict alone would make of the run."""
+    """Return the outcome that a run with only this verdict would have."""
     if verdict.valid == "invalid" and verdict.outcome == "liveness":
         return "no liveness"
     return verdict.valid
 
 
 def check(checker: Checker, history: History, timeout: float) -> Verdict:
-    """The checker's verdict; `unknown` if it raises or takes longer than `timeout` seconds.
+    """Return the checker's verdict, or `unknown` if it raises or takes longer than `timeout` seconds.
 
-    What it has to compile first does not count.
+    The time for compiling kernels does not count.
     """
     from splitbrain.harness.kernels.cache import HEARD
 
@@ -190,7 +189,7 @@ def check(checker: Checker, history: History, timeout: float) -> Verdict:
             summary = f"the checker failed: {type(error).__name__}: {error}"
             verdicts.append(_unknown(checker, summary, traceback.format_exc()))
 
-    # A thread can be left behind, and a daemon does not keep the process alive.
+    # A thread that times out can be abandoned, and a daemon does not keep the process alive.
     thread = threading.Thread(target=work, name=f"checker {checker.name}", daemon=True)
     deadline = time.monotonic() + timeout - HEARD.seconds()
     thread.start()
@@ -205,7 +204,7 @@ def _unknown(checker: Checker, summary: str, trace: str) -> Verdict:
 
 
 def _counts(history: History) -> dict[str, dict[str, int]]:
-    """Per function, how clients' operations ended."""
+    """Count the clients' operations by function and by outcome."""
     counts: dict[str, dict[str, int]] = {}
     for invocation, completion in history.pairs():
         if isinstance(invocation.process, str):

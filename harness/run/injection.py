@@ -47,7 +47,7 @@ class Injector:
         self._repeating: asyncio.Task[None] | None = None
 
     async def prepare(self) -> None:
-        """Call it before the first operation."""
+        """Calibrate the audit of link faults. Call it before the first operation."""
         if any(KINDS[name].affects_only_links for name in self._package.kinds & KINDS.keys()):
             await self._audit.calibrate()
 
@@ -93,7 +93,7 @@ class Injector:
         return {name: found for name, found in observed.items() if found}
 
     def note(self, event: Op) -> None:
-        """Take note of an event of the nemesis."""
+        """Record an event of the nemesis, for `lacking` and `unfinished`."""
         self._events.append(msgspec.structs.replace(event, index=len(self._events)))
 
     def unfinished(self) -> Operation | None:
@@ -118,7 +118,8 @@ class Injector:
             )
 
     def lacking(self) -> list[str]:
-        """Return a kind of fault for each request that no fault has met yet, and that another draw may meet.
+        """Return the requested kinds of fault that have not taken effect, and that another draw may still
+        achieve.
 
         Call it after the heal, when the outcome of every fault is known.
         """

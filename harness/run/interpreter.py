@@ -1,27 +1,28 @@
-"""Drives a generator: asks it for operations, has workers perform them, tells it what happened.
+"""Runs a generator: takes its operations, has workers perform them, and passes the events back to it.
 
 Rules
 -----
-1. Every thread performs one operation at a time; its invocation is recorded before the client is asked, and
-   its completion when the answer is in. One event loop does it all, so the record's order is the real one.
-2. How an operation ends is decided here alone (`_perform`): returned is `ok`, `Refused` is `fail`, a client
-   that could not be opened is `fail`, and everything else, the timeout too, is `info`.
-3. After an `info`, a thread goes on as process + concurrency, with a new client of the same node.
+1. Each thread performs one operation at a time. The invocation is recorded before the client is called, and
+   the completion after the response. All of this runs on one event loop, so the recorded order is the real
+   one.
+2. Only `_perform` decides an operation's outcome. A result is `ok`. `Refused`, and a client that could not be
+   opened, are `fail`. Everything else, including a timeout, is `info`.
+3. After an `info`, a thread continues as process + concurrency, with a new client of the same node.
 4. An exception that no client should raise is `info` and a problem of the run.
-5. A thread does not wait for an answer that stays away: after `PATIENCE` it goes on as process + concurrency,
-   with a new client. The operation goes on, too, under its old process, and ends as it would have ended: a
-   system that is slow loses nothing by it.
+5. A thread waits at most `PATIENCE` for a response, and then continues as process + concurrency with a new
+   client. The overdue operation continues under its old process until it ends, so a slow system loses
+   nothing.
 6. In virtual time, operations begin one by one, each when nothing else is left to do in its instant
    (`harness.worlds.instants`). Clients and the nemesis never begin one in the same nanosecond. So the times
    of the invocations determine the order of all events, and a scenario repeats its run exactly.
 
 Theory of operation
 -------------------
-`_pump` asks the generator until it has nothing for now; it runs after every completion and when the time of
-the next operation has come. A worker is a task that waits for its next operation, so the price of an
-operation is two wake-ups. A worker that is overdue gets a successor, and ends with its operation. This is
-`jepsen.generator.interpreter`, with tasks for threads, and with successors: there, clients that hang on a
-leader that was cut off test nothing until their time-out, which is longer than many faults.
+`_pump` takes operations from the generator until none is due. It runs after every completion, and at the time
+of the next operation. A worker is a task that waits for its next operation, so an operation costs two
+wake-ups. An overdue worker gets a successor, and exits when its operation ends. The design is that of
+`jepsen.generator.interpreter`, with tasks for threads. Jepsen has no successors, so clients that hang on a
+partitioned leader test nothing until their timeout, which is longer than many faults.
 """
 
 from __future__ import annotations
@@ -55,11 +56,12 @@ from splitbrain.harness.worlds.attempts import ATTEMPT, Attempt
 from splitbrain.harness.worlds.instants import VirtualTime, await_idle
 
 PATIENCE = 1.0
-"""Seconds that a thread waits for an answer, on top of what the operation itself asks the system to wait. An
-answer comes far sooner from any system that is well, and an election takes longer in most."""
+"""The seconds that a thread waits for a response, in addition to any wait that the operation itself requests.
+A healthy system responds far sooner, and most elections take longer."""
 
 _PENDING_POLL = 0.005
-"""Seconds until a pending generator is asked again though nothing happened: it may wait for anything."""
+"""The seconds between polls of a pending generator, which may be waiting for something other than an
+event."""
 
 _CLOSE_TIMEOUT = 1.0
 
@@ -67,7 +69,7 @@ _log = logging.getLogger("splitbrain.harness.run")
 
 
 _End = tuple[OpType, Any, str | None]
-"""How an operation ended: type, value and error of its completion."""
+"""The type, value and error of an operation's completion."""
 
 
 class FailedFault(InjectionError):
@@ -79,7 +81,7 @@ class FailedFault(InjectionError):
 
 
 class Interpreter:
-    """The workers of one run. `run` may be called several times: threads, processes and clients live on."""
+    """The workers of one run. Threads, processes and clients persist across calls of `run`."""
 
     def __init__(
         self,
@@ -113,11 +115,11 @@ class Interpreter:
         self._closing: set[asyncio.Task[None]] = set()
         self._mail: dict[Thread, asyncio.Future[Operation]] = {}
         self._workers: dict[asyncio.Task[None], None] = {}
-        """In the order in which they were hired: a simulated run ends in the same order each time."""
+        """The workers in order of creation, so that a simulated run always cancels them in the same order."""
         self._overdue: set[int | str] = set()
-        """Processes whose operations go on though their threads do not wait for them any more."""
+        """The processes whose operations continue although their threads have stopped waiting for them."""
         self._sleeps: dict[Thread, asyncio.TimerHandle] = {}
-        # Of the `run` under way:
+        # The state of the current call of `run`:
         self._generator: Generator = EXHAUSTED
         self._deadline: int | None = None
         self._stop_when: Callable[[Op], bool] | None = None
@@ -139,15 +141,16 @@ class Interpreter:
         await_clients: bool = True,
         patient: bool = False,
     ) -> Generator:
-        """Drive the source until it is exhausted, `deadline` (ns of the recorder's clock) has come,
-        `stop_when` took a completion, or `stop` was called; and everything begun has ended (but for what
-        clients do, if not `await_clients`).
+        """Perform the source's operations, and return what is left of the source. Raises what the generator
+        raises.
 
-        Returns what is left of the source, to go on with. Raises what the generator raised. What it draws
-        beyond its own streams depends on `purpose`, and not on what others drew before.
+        No further operation begins once the source is exhausted, `deadline` (nanoseconds of the recorder's
+        clock) has passed, `stop_when` is true of a completion, or `stop` is called. The call returns when all
+        operations under way have ended; without `await_clients`, only those of the nemesis. `purpose` names
+        the stream of random numbers, so draws do not depend on earlier calls.
 
-        `patient`: threads wait for their answers as long as an operation may take. For large reads, which
-        would only get slower if each was begun several times.
+        `patient`: threads wait for the full operation timeout. This is for large reads, which would only get
+        slower if each was begun several times.
         """
         assert self._finished is None, "one run at a time"
         if not self._workers:
@@ -195,22 +198,22 @@ class Interpreter:
             self._hire(thread)
 
     def stop(self) -> None:
-        """Let the `run` under way begin nothing more."""
+        """Begin no further operations in the current call of `run`."""
         self._end()
 
     def extend(self, nanoseconds: int) -> None:
-        """Let the `run` under way go on for so much longer than its deadline."""
+        """Postpone the deadline of the current call of `run`."""
         if self._deadline is not None:
             self._deadline += nanoseconds
 
     def fail(self, error: BaseException) -> None:
-        """Have the `run` under way raise this."""
+        """Make the current call of `run` raise `error`."""
         self._ending = True
         if self._finished is not None and not self._finished.done():
             self._finished.set_exception(error)
 
     async def close(self) -> None:
-        """End the workers, whatever they do, and close all clients."""
+        """Cancel all workers, and close all clients."""
         for handle in self._sleeps.values():
             handle.cancel()
         for worker in self._workers:
@@ -222,7 +225,7 @@ class Interpreter:
     # --- Asking the generator --------------------------------------------------------------------------
 
     def _pump(self) -> None:
-        """Begin everything that is due."""
+        """Begin all operations that are due."""
         self._pump_soon = False
         self._cancel_timer()
         try:
@@ -253,7 +256,7 @@ class Interpreter:
                 if self._virtual is not None:
                     self._schedule_pump()
                     return
-        except Exception as error:  # the generator's, or the recorder's: whoever awaits `run` gets it
+        except Exception as error:  # from the generator or the recorder; `run` raises it
             self.fail(error)
 
     def _schedule_pump(self) -> None:
@@ -282,7 +285,7 @@ class Interpreter:
         if operation.kind == "invoke":
             node = None if isinstance(thread, str) else self._nodes[thread]
             kind: OpType = "info" if isinstance(thread, str) else "invoke"
-            # May raise, and then nothing has begun.
+            # If this raises, the operation has not begun.
             event = self._recorder.record(
                 kind, process, operation.f, operation.key, operation.value, None, node
             )
@@ -298,7 +301,7 @@ class Interpreter:
         self._sleeps[thread] = self._loop.call_later(seconds, self._wake, thread)
 
     def _wake(self, thread: Thread) -> None:
-        """A sleeping thread is free again."""
+        """End a thread's sleep."""
         self._sleeps.pop(thread).cancel()
         self._context = self._context.freed(thread)
         self._freed()
@@ -309,7 +312,7 @@ class Interpreter:
         process = operation.process
         assert process is not None
         node = None if isinstance(thread, str) else self._nodes[thread]
-        # May raise, and then nothing has ended.
+        # If this raises, the operation has not ended.
         event = self._recorder.record(kind, process, operation.f, operation.key, value, error, node)
         if process == NEMESIS:
             self._acted[True] = event.time
@@ -323,7 +326,7 @@ class Interpreter:
         self._context = context
         try:
             self._generator = self._generator.update(context, event)
-            # Asked of every completion, also of those that come when nothing is begun any more.
+            # `stop_when` sees every completion, even while the run is ending.
             if self._stop_when is not None and self._stop_when(event) and not self._ending:
                 self._end()
         except Exception as failure:  # as in `_pump`
@@ -332,14 +335,14 @@ class Interpreter:
         return event
 
     def _freed(self) -> None:
-        """Go on after a thread has become free."""
+        """Continue the run after a thread has become free."""
         if self._ending:
             self._finish_if_idle()
         else:
             self._schedule_pump()
 
     def _end(self) -> None:
-        """Begin nothing more; finished once nothing is under way."""
+        """Begin no further operations, and finish once those under way have ended."""
         self._ending = True
         self._cancel_timer()
         for thread in list(self._sleeps):
@@ -354,7 +357,7 @@ class Interpreter:
     # --- Performing operations -------------------------------------------------------------------------
 
     def _hire(self, thread: Thread) -> None:
-        """Have a new worker do what comes for the thread."""
+        """Start a new worker for the thread."""
         work = self._do_damage() if isinstance(thread, str) else self._work(thread)
         worker = asyncio.create_task(work, name=f"worker {thread}")
         self._workers[worker] = None
@@ -366,16 +369,17 @@ class Interpreter:
         return operation
 
     async def _do_damage(self) -> None:
-        """The nemesis's life."""
+        """Perform the nemesis's operations, one at a time."""
         try:
             while True:
                 operation = await self._next(NEMESIS)
                 self._end_operation(NEMESIS, operation, await self._inject(operation))
-        except Exception as failure:  # nothing may end a worker silently: whoever awaits `run` gets it
+        except Exception as failure:  # a worker must not die silently; `run` raises this
             self.fail(failure)
 
     async def _work(self, thread: int) -> None:
-        """One thread's life, until an operation is overdue and another worker takes the thread over."""
+        """Perform a client thread's operations, until one is overdue and another worker takes the thread
+        over."""
         client: Client | None = None
         patience: asyncio.TimerHandle | None = None
         try:
@@ -425,7 +429,7 @@ class Interpreter:
             return self._complete(thread, operation, "info", operation.value, f"cannot be recorded: {bug}")
 
     async def _perform(self, thread: int, client: Client, operation: Operation) -> tuple[_End, bool]:
-        """How it ended, and whether the client can go on."""
+        """Perform an operation. Return its outcome, and whether the client can be used again."""
         try:
             async with asyncio.timeout(self._operation_timeout):
                 return ("ok", await client.invoke(operation), None), True
@@ -437,15 +441,15 @@ class Interpreter:
             return ("info", value, str(doubt) or "indeterminate"), isinstance(doubt, Unanswered)
         except TimeoutError:
             return ("info", operation.value, f"no answer within {self._operation_timeout:g} s"), False
-        except SetupError as mistake:  # it says itself what to mend
+        except SetupError as mistake:  # its message has the remedy
             self._on_bug(str(mistake))
             return ("info", operation.value, str(mistake)), False
-        except Exception as bug:  # a client's bug must not look like the system's fault, nor like nothing
+        except Exception as bug:  # a client's bug must be reported, and not blamed on the system
             self._on_bug(f"client of {self._nodes[thread]}, {operation.f}: {raised(bug)}")
             return ("info", operation.value, f"bug in the client: {type(bug).__name__}: {bug}"), False
 
     async def _open(self, thread: int) -> tuple[Client | None, str | None]:
-        """A client for the thread, or why there is none. Nothing was sent then."""
+        """Open a client for the thread. Return it, or None and the reason, in which case nothing was sent."""
         node = self._nodes[thread]
         try:
             async with asyncio.timeout(self._operation_timeout):
@@ -483,6 +487,6 @@ class Interpreter:
             async with asyncio.timeout(_CLOSE_TIMEOUT):
                 await client.close()
         except OSError:
-            pass  # it was broken already, or the node is cut off: closing changes nothing for the history
+            pass  # the connection is broken already, which does not affect the history
         except Exception as bug:  # as in `_perform`
             self._on_bug(f"closing a client of {node}: {raised(bug)}")

@@ -1,6 +1,6 @@
-"""Who leads while a fault lasts: asked of the system again and again, and told with the end of the fault.
+"""Polls the system for its leader during faults. The stop of each fault records the changes.
 
-Without it a history says what was cut, and not who stood on which side of it.
+The history would otherwise show which links were cut, but not on which side the leader was.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from splitbrain.harness.systems import Options, System, who_leads
 from splitbrain.harness.worlds import Cluster
 
 POLL = 0.25
-"""Seconds between two questions."""
+"""The seconds between two polls."""
 
 
 class Leaders:
-    """Asks who leads, from the beginning of a fault until none lasts any more."""
+    """A poller of the system's leader, which runs while any fault lasts."""
 
     def __init__(
         self,
@@ -31,31 +31,31 @@ class Leaders:
         self._now = now
         self._on_bug = on_bug
         self._lasting: set[str] = set()
-        """Kinds of faults."""
+        """The kinds of fault that have started and not stopped."""
         self._asking: asyncio.Task[None] | None = None
         self._said: list[tuple[float, str | None]] = []
-        """When another one was named, in seconds since the run began; None: nobody was."""
+        """Each change of leader, with its time in seconds since the run began. None means no leader."""
         self._last: str | None = None
         self._again = True
-        """Whether the next answer is noted though it is the last one's."""
+        """Whether to record the next response even if the leader has not changed."""
         self._any = False
-        """Whether this system has ever named a leader: some have none."""
+        """Whether the system has ever named a leader. Some systems have none."""
 
     def began(self, kind: str) -> None:
-        """A fault of this kind lasts from now on."""
+        """Note that a fault of this kind has started, and begin to poll."""
         self._lasting.add(kind)
         self._again = True
         if self._asking is None:
             self._asking = asyncio.create_task(self._keep_asking())
 
     def ended(self, kind: str) -> None:
-        """None of this kind lasts any more."""
+        """Note that the faults of this kind have stopped. Stop polling if no fault is left."""
         self._lasting.discard(kind)
         if not self._lasting:
             self.close()
 
     def news(self) -> list[tuple[float, str | None]]:
-        """What was said since this was last asked, whatever lasted then."""
+        """Return the changes of leader since the last call."""
         said, self._said = self._said, []
         return said if self._any else []
 
@@ -68,7 +68,7 @@ class Leaders:
         while True:
             try:
                 leader = await self._ask()
-            except Exception as bug:  # the adapter's: not the system's fault, and not to be hidden
+            except Exception as bug:  # a bug in the adapter must be reported, and not blamed on the system
                 self._on_bug(f"asking who leads: {raised(bug)}")
                 return
             if self._again or leader != self._last:

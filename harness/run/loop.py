@@ -1,36 +1,35 @@
-"""One run: a test on a cluster, to a history.
+"""Runs one test on a cluster, and records its history.
 
 Rules
 -----
 1. A client never guesses. A timeout or a lost connection is `info`; only `Refused` is `fail`.
-2. After an `info`, and where an answer stays away for longer than `interpreter.PATIENCE`, a thread goes on
-   with a new client as process + concurrency: while a fault lasts, some client is always trying.
-   Threads do not move: thread t talks to nodes[t mod n], always. A node without a thread gets one for the
-   final operations.
-3. A client that cannot be opened gives `fail`: nothing was sent.
-4. Everything that was damaged is healed before the final reads, however the main phase ended.
-5. Trouble of the harness itself (a fault not injected, a bug in a client) is never silent and never green:
-   it is a `Problem` of the result.
+2. After an `info`, or a wait longer than `interpreter.PATIENCE`, a thread continues with a new client as
+   process + concurrency. So some client is always trying during a fault. Thread t always talks to
+   nodes[t mod n]. A node without a thread gets one for the final operations.
+3. A client that cannot be opened gives `fail`, because nothing was sent.
+4. All faults are healed before the final reads, however the main phase ended.
+5. A failure of the harness, such as a fault that was not injected or a bug in a client, is a `Problem` of the
+   result, and keeps the run from passing.
 
 Theory of operation
 -------------------
-    setup      the world is opened, the system started and awaited
-    main       clients and nemesis, for the test's time limit
-    heal       the nemesis package's final generator: cuts healed, processes resumed and started again
-    redraw     if a kind of fault has not taken effect: clients and spare faults of that kind; another heal
-    core       of some packages: a few nodes are taken out again, and the rest has to recover without them
-    recovery   the clients go on where they were, until every node has answered again and the system says that
-               it has settled (or its bound is over); and then as long as the workload wants. In half of the
-               runs they only read until every node has answered: a system must not need a write to come back
-    final      the workload's final generator; then every node is asked for its own copy of everything, where
-               the system has such, until all are equal (or its bound is over)
-    close      clients are closed, the world is taken down; logs are in its folder
+    setup      open the world, start the system and wait until it serves
+    main       run the clients and the nemesis for the test's time limit
+    heal       run the nemesis's final generator, which heals links, and resumes and restarts processes
+    redraw     if a kind of fault has not taken effect: run the clients with spare faults of that kind, and
+    heal core       for some packages: take a minority out again, and let the others recover without it
+    recovery   run the clients until every node has responded and the system has settled, or its bound has
+               passed; then for as long as the workload asks. In half of the runs, clients only read until
+               every node has responded, because a system must not need a write to recover
+    final      run the workload's final generator; then compare the nodes' copies of the data, if the adapter
+               can read them, until they are equal or the bound has passed
+    close      close the clients and shut the world down
 
-A world that looks inside, or a follower of what clients see, may find a promise broken: everything stops
-then, as it is, so that the user can inspect it (`inspect`), and nothing but the close follows.
+The simulator's invariants, or an online checker, may find a broken promise during the run. The run then stops
+at once, lets the user inspect the cluster (`inspect`), and continues with the close.
 
-Whatever ends the main phase early (Ctrl-C, a fault that was not injected, a bug in a generator), the heal
-follows; only a second Ctrl-C skips it, and the world is taken down even then.
+If anything else ends the main phase early, such as Ctrl-C or a failed injection, the heal still follows. Only
+a second Ctrl-C skips it, and the world is shut down even then.
 """
 
 from __future__ import annotations
@@ -74,27 +73,27 @@ from splitbrain.harness.worlds import (
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What a run left besides its history."""
+    """The statistics and problems of a run."""
 
     counts: Mapping[str, Mapping[str, int]]
-    """Of clients' operations, per function: how many were begun ("invoke") and ended "ok", "fail", "info"."""
+    """For each function, how many client operations began ("invoke") and ended as "ok", "fail" and "info"."""
     problems: tuple[Problem, ...]
     seconds: float
-    """From the first operation to the last."""
+    """The time from the first operation to the last."""
 
 
 class Observer(Protocol):
-    """Who watches a run while it goes on. Called on the event loop: must be quick."""
+    """A receiver of a run's phases and events. It is called on the event loop, so it must not block."""
 
     def phase(self, name: str) -> None:
-        """A phase of the run begins, or `stopping` (after Ctrl-C) or `inspect`."""
+        """Note the beginning of a phase, of `stopping` (after Ctrl-C), or of `inspect`."""
         ...
 
     def event(self, event: Op) -> None: ...
 
 
 Inspect = Callable[[str, Cluster], Coroutine[Any, Any, None]]
-"""Looks at a cluster that broke a promise just now, given the violation's message; Ctrl-C cancels it."""
+"""A function that inspects the cluster after a violation, given its message. Ctrl-C cancels it."""
 
 
 async def run(
@@ -107,11 +106,11 @@ async def run(
     inspect: Inspect | None = None,
     crowding: Crowding | None = None,
 ) -> Result:
-    """Run the test. `directory` exists; gets `history.jsonl` and `nodes/`.
+    """Run the test, and write `history.jsonl` and `nodes/` into the existing `directory`.
 
-    Trouble with the run is in `Result.problems`. Raises `harness.run.recorder.Unwritable` if the history
-    cannot be written, and asyncio.CancelledError if cancelled (as by Ctrl-C during the set-up, or a second
-    one later); the world is taken down then too.
+    Most failures become `Result.problems`. Raises `harness.run.recorder.Unwritable` if the history cannot be
+    written, and asyncio.CancelledError after Ctrl-C during the set-up or a second Ctrl-C later. The world is
+    shut down in any case.
     """
     return await _Run(test, world, directory, observer, followers, inspect, crowding).run()
 
@@ -126,7 +125,7 @@ def run_in(
     inspect: Inspect | None = None,
     crowding: Crowding | None = None,
 ) -> Sequence[Problem]:
-    """`run` on the world's own event loop; returns the problems. That the world gave up is one, too."""
+    """Call `run` on the world's own event loop, and return the problems. A WorldError becomes one of them."""
     running = run(test, world, directory, observer, followers=followers, inspect=inspect, crowding=crowding)
     try:
         return world.run(running).problems
@@ -189,9 +188,10 @@ class _Run:
                 self.phases = Phases(self.test, cluster, recorder, self.problems, self._begin, self.crowding)
                 await self.phases.run()
             except Frozen:
-                pass  # it is among the problems
+                pass  # the violation is among the problems already
             await self._inspect(cluster)
-        except (SetupError, InjectionError) as error:  # after the set-up, the interpreter has the latter
+        # after the set-up, the interpreter handles InjectionError
+        except (SetupError, InjectionError) as error:
             self.problems.add("setup", str(error))
         finally:
             self._begin("close")
@@ -200,17 +200,18 @@ class _Run:
                 self._keep_steps(cluster, recorder)
                 try:
                     await cluster.close()
-                except SetupError as error:  # something is left, and who ran this has to know
+                except SetupError as error:  # the user has to know that something was left behind
                     self.problems.add("setup", str(error))
 
     def _keep_steps(self, cluster: Cluster, recorder: Recorder) -> None:
-        """What the nodes did, for the picture of the run, if the world or the adapter knows it."""
+        """Write the trace of the nodes' protocol steps for the report, if the world or the adapter has
+        one."""
         witnesses = [one for one in (cluster, self.test.system) if isinstance(one, protocol.Transparent)]
         if steps := [step for witness in witnesses for step in witness.steps()]:
             began = asyncio.get_running_loop().time() - recorder.now() / 1e9
             try:
                 protocol.write(self.directory, steps, began)
-            except OSError as error:  # the cluster has to be taken down all the same
+            except OSError as error:  # the cluster must still be shut down
                 self.problems.add("store", f"{protocol.FILE}: {error.strerror}")
 
     def _begin(self, phase: str) -> None:
@@ -218,7 +219,7 @@ class _Run:
         self.observer.phase(phase)
 
     async def _inspect(self, cluster: Cluster) -> None:
-        """Leave everything as it is while the user inspects it, if a promise was broken."""
+        """Let the user inspect the unchanged cluster, if a promise was broken."""
         broken = next((problem for problem in self.problems if problem.kind == "violation"), None)
         if broken is None or self.inspect is None:
             return
@@ -252,21 +253,21 @@ class _Run:
         await self._note_version(cluster)
 
     async def _note_version(self, cluster: Cluster) -> None:
-        """What the system says of its version belongs to the record of the run."""
+        """Ask the system for its version, and add it to the run's record."""
         system = self.test.system
         try:
             async with asyncio.timeout(LEADER_SECONDS):
                 version = await system.version(cluster, self.test.options)
-        except (Refused, Indeterminate, OSError):  # TimeoutError is one
+        except (Refused, Indeterminate, OSError):  # includes TimeoutError
             return
-        except Exception as bug:  # the adapter's
+        except Exception as bug:  # a bug in the adapter
             self.problems.add_bug(f"asking {system.name} for its version: {raised(bug)}")
             return
         if version:
-            with suppress(StoreError):  # of a full disk the history tells
+            with suppress(StoreError):  # writing the history reports a full disk
                 store.note_version(self.directory, version)
 
-    # --- What goes wrong -------------------------------------------------------------------------------
+    # --- Failures and interruptions ------------------------------------------------------------------
 
     def _event(self, event: Op) -> None:
         self.observer.event(event)
@@ -297,7 +298,7 @@ class _Run:
 
     @contextmanager
     def _interruptible(self) -> Iterator[None]:
-        """Let the first Ctrl-C end the operations in order, and the second one everything."""
+        """Handle Ctrl-C within a block: the first ends the run gracefully, and the second cancels it."""
         loop = asyncio.get_running_loop()
         task = asyncio.current_task()
         assert task is not None

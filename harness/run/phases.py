@@ -106,7 +106,7 @@ class Phases:
             for kind in self.injector.lacking():
                 if clients is not None and not (problems.has("interrupted") or problems.is_fatal()):
                     clients = await self._redraw(clients, kind, attempt)
-        # Of fewer than three servers none can be left out.
+        # Fewer than three servers have no minority to leave out.
         has_core = test.nemesis.core is not None and (script is not None or test.options.servers >= 3)
         if clients is not None and has_core and not problems.is_fatal():
             clients = await self._recover_without(clients)
@@ -120,7 +120,7 @@ class Phases:
                 await self.driver.drive(gen.nemesis(Operation(COMPARE)))
 
     async def _main(self) -> Generator | None:
-        """Clients and nemesis together. Returns what is left of the clients' generator."""
+        """Run the clients and the nemesis together, and return what is left of the clients' generator."""
         test = self.test
         self.driver.begin("main")
         script = test.script
@@ -135,7 +135,7 @@ class Phases:
         )
         stopped = self.problems.has("interrupted") or self.problems.is_fatal()
         if left is not None and test.script is not None and not stopped:
-            # A fault that was begun in time was perhaps done later: a leader had to be awaited.
+            # A fault that began in time may have taken effect later, after waiting for a leader.
             await self.driver.drive(gen.nemesis(left), await_clients=not test.script.healed_ns)
             await self.driver.idle_until(test.script.healed_ns)
         return None if left is None else gen.clients(left)
@@ -155,13 +155,13 @@ class Phases:
         return None if left is None else gen.clients(left)
 
     async def _heal(self) -> None:
-        """Undo all damage. Nothing stops this but cancellation: not Ctrl-C, not a part of it that fails."""
+        """Undo all faults. Only cancellation stops this; a first Ctrl-C and a failed step do not."""
         if self.problems.has("violation"):
             return
         self.driver.begin("heal")
         self.healing = True
         try:
-            # Where clients still wait for answers, it may be the heal that brings them.
+            # Do not wait for the clients: their responses may depend on the heal.
             undo = gen.nemesis(self.test.nemesis.final_generator)
             await self.driver.drive(undo, await_clients=False)
         finally:

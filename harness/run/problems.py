@@ -1,4 +1,4 @@
-"""What goes wrong with a run itself, apart from what the checkers find in its history."""
+"""The problems of a run, as opposed to the verdicts on its history."""
 
 from __future__ import annotations
 
@@ -25,16 +25,22 @@ ProblemKind = Literal[
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """Something about the run itself that keeps it from being green (but for "interrupted")."""
+    """A failure that was seen during a run. Any kind but "interrupted" keeps the run from passing."""
 
     kind: ProblemKind
-    """violation: the world or a follower saw a promise broken · setup: the system did not come up ·
-    injection: a fault was not injected or not healed · crash: an agent ended on its own ·
-    harness: a bug in a client, generator or nemesis · store: there was no room to record the rest ·
-    no-success: a function was tried and never succeeded, or the final operations of a node did not ·
-    recovery: it did not serve again after the heal ·
-    crowded: a time bound was missed on a saturated machine (`harness.run.crowding`) ·
-    interrupted: the user pressed Ctrl-C (what was recorded is judged as it is)."""
+    """The category of the problem:
+
+        violation    the simulator or an online checker saw a broken promise
+        setup        the system did not start
+        injection    a fault was not injected or not healed
+        crash        an agent exited on its own
+        harness      a client, generator or nemesis has a bug
+        store        the disk had no room for the rest of the run
+        no-success   a function never succeeded, or a node's final operations did not
+        recovery     the system did not serve again after the heal
+        crowded      a time bound was missed on a saturated machine (`harness.run.crowding`)
+        interrupted  the user pressed Ctrl-C; the history so far is checked
+    """
     message: str
     at: float | None = None
     """When an agent first crashed in this way, in seconds since the first operation."""

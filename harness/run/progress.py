@@ -1,4 +1,4 @@
-"""What is shown while a run goes on: one live line on a terminal, a line every few seconds elsewhere."""
+"""Shows a run's progress: one live line on a terminal, and elsewhere a line every few seconds."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def _joined(parts: Mapping[str, Text]) -> Text:
 
 
 class Progress:
-    """Implements `harness.run.loop.Observer`."""
+    """The progress display of one run. Implements `harness.run.loop.Observer`."""
 
     def __init__(self, name: str, marks: tuple[Mark, ...], file: TextIO) -> None:
         self._name = name
@@ -53,7 +53,7 @@ class Progress:
         self._report()
 
     def say(self, line: str) -> None:
-        """A line that stays."""
+        """Print a permanent line."""
         self._console.print(line, soft_wrap=True, markup=False)
 
     def event(self, event: Op) -> None:
@@ -68,7 +68,8 @@ class Progress:
             self._report()
 
     def _fault(self, event: Op) -> None:
-        """A nemesis's events come in pairs, order and completion: only the second means that it is done."""
+        """Update the list of active faults. A fault counts only from its completion, the second of its two
+        events."""
         completed = self._orders.pop(event.f, False)
         if not completed:
             self._orders[event.f] = True
@@ -76,17 +77,17 @@ class Progress:
         if event.f in self._starts:
             self._faults[self._starts[event.f]] = meant(event.value) or ""
         elif self._faults.pop(self._stops.get(event.f, ""), None) is None:
-            return  # healed to be sure: nothing is new
+            return  # a precautionary stop changes nothing
         self._report()
 
     def _report(self) -> None:
-        """A line for those without a terminal; a terminal draws by itself."""
+        """Print the status line, unless the output is a terminal, which redraws it by itself."""
         if not self._console.is_terminal:
             self._printed = time.monotonic()
             self._console.print(self.line(), soft_wrap=True)
 
     def line(self) -> Text:
-        """The state of things."""
+        """Return the status line. On a narrow terminal, its least important parts are left out."""
         now = time.monotonic()
         parts = {
             "name": Text(self._name, style="bold"),
@@ -112,7 +113,7 @@ class Progress:
 
     @contextmanager
     def shown(self) -> Iterator[None]:
-        """Draw the line, on a terminal, until the run is over."""
+        """Draw the live status line within a block, if the output is a terminal."""
         if not self._console.is_terminal:
             yield
             return
@@ -124,7 +125,8 @@ class Progress:
 
 @contextmanager
 def _drawn(live: Live) -> Iterator[None]:
-    """Rich leaves the terminal without a cursor, and draws on, if Ctrl-C comes while it begins to draw."""
+    """Show `live` within a block. Stop it explicitly, because Ctrl-C during its start would leave the cursor
+    hidden."""
     try:
         with live:
             yield
@@ -134,7 +136,7 @@ def _drawn(live: Live) -> Iterator[None]:
 
 @contextmanager
 def kernels_told(name: str, file: TextIO) -> Iterator[None]:
-    """Tell how far the compiler is, whenever something waits for it."""
+    """Show the progress of compiling kernels within a block, whenever a checker waits for one."""
     console = Console(file=file, highlight=False)
 
     def line() -> Text:
@@ -166,8 +168,7 @@ def kernels_told(name: str, file: TextIO) -> Iterator[None]:
 
 
 class Phases:
-    """Implements `harness.run.loop.Observer`: which event was the first of each phase. Passes everything
-    on."""
+    """An observer that records where each phase begins, and forwards everything to another observer."""
 
     def __init__(self, other: Observer | None = None) -> None:
         self.first: dict[str, int] = {}

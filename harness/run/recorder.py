@@ -1,12 +1,11 @@
-"""Writes the history while it happens.
+"""Writes the history as it happens.
 
 Rules
 -----
-1. Events get their index and time here and nowhere else: dense from 0, nanoseconds since the recorder began.
-2. An event is in the kernel's hands at most `FLUSH_SECONDS` after it was recorded (sooner if many come), so
-   the history of a run that was killed lacks no more than that. There is no fsync: it is the run that may
-   die, not the machine.
-3. A history that cannot be written stops the run (`on_error`): an unrecorded fault is worse than none.
+1. Only the recorder assigns an event's index (consecutive from 0) and time (nanoseconds since `begin`).
+2. An event is written to the file within `FLUSH_SECONDS`, so a killed run loses at most that much. There is
+   no fsync, because the history has to survive only the death of the process.
+3. A failed write stops the run (`on_error`), because an unrecorded fault would falsify the verdict.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ FLUSH_SECONDS = 0.02
 _FLUSH_BYTES = 1 << 16
 _FLAGS = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_APPEND | getattr(os, "O_BINARY", 0)
 
-_encoder = msgspec.json.Encoder(decimal_format="number")  # databases have them where others have integers
+_encoder = msgspec.json.Encoder(decimal_format="number")  # some databases return integers as decimals
 
 
 class Unwritable(Exception):
@@ -33,11 +32,12 @@ class Unwritable(Exception):
 
 
 class Unrecordable(Exception):
-    """A generator's, client's or nemesis's value is no JSON value: a bug there. Nothing was recorded."""
+    """A generator, client or nemesis produced a value that is not JSON. The event was not recorded."""
 
 
 class Recorder:
-    """An open history.jsonl. Needs a running event loop, whose clock it uses. May raise Unwritable."""
+    """A writer of history.jsonl that uses the running event loop's clock. Creating it may raise
+    Unwritable."""
 
     def __init__(
         self, path: Path, *, on_event: Callable[[Op], None], on_error: Callable[[Unwritable], None]
@@ -55,16 +55,16 @@ class Recorder:
         self._flush_due: asyncio.TimerHandle | None = None
         self._failure: Unwritable | None = None
         self.recorded = 0
-        """How many events so far."""
+        """The number of events so far."""
         self.counts: dict[str, dict[str, int]] = {}
-        """Of clients' operations, per function: "invoke", "ok", "fail", "info"."""
+        """For each function, how many client events of each type were recorded."""
 
     def now(self) -> int:
-        """Nanoseconds since the recorder began."""
+        """Return the nanoseconds since the recorder began."""
         return round((self._loop.time() - self._start) * 1e9)
 
     def begin(self) -> None:
-        """Let time count from now."""
+        """Reset the clock to 0, before the first event."""
         assert not self.recorded
         self._start = self._loop.time()
 
@@ -85,7 +85,7 @@ class Recorder:
         op = Op(self.recorded, self.now(), kind, process, f, key, value, error, node, version)
         try:
             line = _encoder.encode(op)
-        except Exception as error:  # TypeError, OverflowError, UnicodeEncodeError: each says what it is
+        except Exception as error:  # TypeError, OverflowError or UnicodeEncodeError
             raise Unrecordable(f"{f}: {type(error).__name__}: {error}") from error
         buffer = self._buffer
         buffer += line
@@ -104,7 +104,7 @@ class Recorder:
         return op
 
     def flush(self) -> None:
-        """Hand everything to the kernel."""
+        """Write the buffered events to the file."""
         if self._flush_due is not None:
             self._flush_due.cancel()
             self._flush_due = None

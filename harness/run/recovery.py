@@ -43,7 +43,7 @@ class Recovery:
         self.left_out = left_out
 
     async def run(self, clients: Generator) -> Generator | None:
-        """Let the clients go on until the system has recovered. Returns what is left."""
+        """Run the clients until the system has recovered, and return what is left of their generator."""
         self.driver.begin("recovery")
         if self.crowding is not None:
             self.crowding.begin_wait()
@@ -54,8 +54,8 @@ class Recovery:
             settling.cancel()
 
     async def _await_recovery(self, settling: asyncio.Task[int], clients: Generator) -> Generator | None:
-        """Until every node that has any client has answered one, the system has settled, and the workload has
-        seen enough of it."""
+        """Run the clients until each of their nodes has served one, the system has settled, and the
+        workload's `recovery_seconds` have passed. Add a problem if the system's bound passes first."""
         test = self.test
         healed = self.driver.now()
         lasting = (
@@ -95,7 +95,7 @@ class Recovery:
             return recovered(event)
 
         async def probe() -> None:
-            """Have every silent node answer something that changes nothing."""
+            """Send read-only probes to each node that has not served a client yet, until it does."""
             one = gen.each_thread(gen.until_ok(gen.repeat(test.workload.probe())))
             paced = gen.stagger(1 / test.rate, gen.on_threads(self._talks_to(silent), one))
             await self.driver.drive(paced, deadline=deadline, stop_when=probed)
@@ -107,8 +107,7 @@ class Recovery:
         )
         if quiet and silent:
             await probe()
-            # Not at the very moment of the last answer: whoever repeats the run by its times could not tell
-            # which came first.
+            # Leave a gap after the last response, so that a replay by timestamps gets the same order.
             await asyncio.sleep(0.001)
             free = self.driver.now()
             if not silent:
@@ -118,7 +117,7 @@ class Recovery:
         unasked = any(answered.get(node, 0) < promised for node in silent)
         if script is not None and silent and not self.problems.is_fatal() and self.driver.now() < deadline:
             if unasked or not script.healed_ns:
-                await probe()  # the script has ended, and what it leaves open is to be found out
+                await probe()  # the script has ended, but the recovery is still undecided
             else:
                 await self.driver.idle_until(deadline)
         if left is None or self.problems.is_fatal():
@@ -133,7 +132,7 @@ class Recovery:
             expired, deadline = deadline, self.driver.now() + gen.nanoseconds(test.operation_timeout)
             await probe()
             deadline = expired
-        if not settling.done():  # clients had no more to do
+        if not settling.done():  # the clients' generator is exhausted
             await asyncio.wait([settling], timeout=max(0.0, (deadline - self.driver.now()) / 1e9))
         is_late = False
         while (silent or not settling.done()) and self._should_wait_again(deadline):
@@ -170,15 +169,15 @@ class Recovery:
         )
 
     async def _settle(self) -> int:
-        """Return once the system says that it has settled, with the time."""
-        while not self.left_out:  # without some of its nodes it cannot
+        """Wait until the adapter reports that the system has settled, and return the time."""
+        while not self.left_out:  # a system cannot settle while nodes are missing
             try:
                 async with asyncio.timeout(2):
                     if await has_settled(self.test.system, self.cluster, self.test.options):
                         break
-            except (Refused, Indeterminate, OSError):  # TimeoutError is one
+            except (Refused, Indeterminate, OSError):  # includes TimeoutError
                 pass
-            except Exception as bug:  # the adapter's
+            except Exception as bug:  # a bug in the adapter
                 self.problems.add_bug(f"asking whether {self.test.system.name} has settled: {raised(bug)}")
                 break
             await asyncio.sleep(_POLL_SECONDS)

@@ -1,7 +1,7 @@
-"""Whether all nodes have the same, once the system has recovered: each is asked for its own copy of all keys.
+"""Compares the nodes' local copies of the data after the recovery.
 
-Clients do not see a node that has something else, as long as the others outvote it. What is found goes into
-the history as the completion of `compare-copies`: differences, and not the copies.
+Clients do not notice a diverged node while the others outvote it. The history records the differences, but
+not the copies, as the completion of `compare-copies`.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from splitbrain.harness.systems.clients import Indeterminate, Refused
 from splitbrain.harness.worlds import Cluster
 
 DIFFERENCES_MAX = 20
-"""So many keys are told; the rest is counted."""
+"""The number of differing keys that are recorded. The rest are only counted."""
 
 _PAUSE = 0.2
-"""Seconds between two looks."""
+"""The seconds between two comparisons."""
 
 _ANSWER_SECONDS = 10.0
-"""That a copy may take: it may be large."""
+"""The timeout for reading one node's copy, which may be large."""
 
 _MISSING = Versioned(None, 0)
 
@@ -33,9 +33,9 @@ Copy = Mapping[str, Versioned]
 async def compare(
     system: Replicated, cluster: Cluster, options: Options, seconds: float, on_bug: Callable[[str], None]
 ) -> dict[str, Any]:
-    """Look until all copies are equal, or until they were not though they had so many seconds to become it.
+    """Compare the copies repeatedly, until they are equal or `seconds` have passed.
 
-    Returns the value of the completion: `checkers.replicas` has its form.
+    Return the value of the completion, in the form that `checkers.replicas` describes.
     """
     loop = asyncio.get_running_loop()
     began = loop.time()
@@ -48,18 +48,18 @@ async def compare(
             try:
                 async with asyncio.timeout(_ANSWER_SECONDS):
                     copies[node] = await system.copy(cluster, options, node)
-            except (Refused, Indeterminate, OSError) as error:  # TimeoutError is one
+            except (Refused, Indeterminate, OSError) as error:  # includes TimeoutError
                 silent[node] = str(error) or type(error).__name__
-            except Exception as bug:  # the adapter's
+            except Exception as bug:  # a bug in the adapter
                 on_bug(f"asking {node} for its copy: {raised(bug)}")
                 silent[node] = "the adapter failed"
 
-        homes = [system.replicas(one) for one in options.apart()]  # whose copies are of different keys
+        homes = [system.replicas(one) for one in options.apart()]  # each datacenter has its own keys
         nodes = [node for home in homes for node in home]
         await asyncio.gather(*map(ask, nodes))
         known = [{node: copies[node] for node in home if node in copies} for home in homes]
         differing = {key: had for home in known for key, had in differences(home).items()}
-        # A process that has ended will tell nobody anything.
+        # Do not wait for a node whose process has exited.
         awaited = differing or any(cluster.running(node) for node in silent)
         if not awaited or waited >= seconds:
             return {
@@ -75,7 +75,7 @@ async def compare(
 
 
 def differences(copies: Mapping[str, Copy]) -> dict[str, dict[str, Versioned]]:
-    """The keys that nodes have differently, each with what every node has."""
+    """Return the keys on which the copies differ, each with every node's value."""
     if not copies:
         return {}
     first = next(iter(copies.values()))

@@ -1,7 +1,7 @@
-"""From an empty cluster to a system that serves.
+"""Starts the system on an empty cluster, and waits until it serves.
 
-An adapter's mistake ends the run before it begins, in a sentence that says where it is and what to do: the
-same mistake in the middle of a run would come with every operation, and the run would be worth nothing.
+A mistake in the adapter ends the run here, with a message that gives its place and the remedy. Later it would
+recur with every operation and make the run worthless.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ READY_TIMEOUT = 60.0
 
 
 async def bring_up(test: Test, cluster: Cluster) -> None:
-    """Install, start and form the system, unless it was there before, and return once every node serves a
-    client. Raises SetupError."""
+    """Install, start and form the system, unless it is adopted. Wait until every node serves. Raises
+    SetupError."""
     system, options = test.system, test.options
     if distances := options.distances():
         await cluster.shape(distances)
@@ -39,7 +39,7 @@ async def _set_up(system: System, cluster: Cluster, options: Options) -> None:
 
 
 async def _take(system: System, step: str, *given: object) -> None:
-    """Have the adapter take the step. Raises SetupError for whatever is wrong with it."""
+    """Call the adapter's method `step`. Raises SetupError if it has a wrong signature or fails."""
     method = getattr(system, step)
     try:
         inspect.signature(method).bind(*given)
@@ -58,7 +58,8 @@ async def _take(system: System, step: str, *given: object) -> None:
 
 
 async def _not_serving(test: Test, cluster: Cluster, node: str, began: float) -> str:
-    """Have a client of the node do what changes nothing. Raises what `await_nodes` waits for the end of."""
+    """Send the workload's probe to the node, and return "" if it is served. `await_nodes` retries on
+    errors."""
     operation = test.workload.probe()
     try:
         client = await test.workload.open(test, cluster, node)

@@ -1,4 +1,4 @@
-"""What this machine, or the container that is all there is to see of it, has for us."""
+"""The cores and the memory that this process may use, within the limits of its container."""
 
 from __future__ import annotations
 
@@ -8,21 +8,22 @@ from contextlib import suppress
 from pathlib import Path
 
 CGROUP = Path("/sys/fs/cgroup")
-"""In a container: its own."""
+"""The root of the cgroup file system. In a container, it is the container's own cgroup."""
 MEMINFO = Path("/proc/meminfo")
 
 
 def cores() -> int:
-    """How many this process may keep busy: of those that it may run on, what its container may take."""
+    """Return the number of cores that this process may keep busy, given its affinity and its container's
+    quota."""
     seen = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
-    with suppress(OSError, ValueError):  # no limit is "max"
+    with suppress(OSError, ValueError):  # the quota is "max" if there is none
         quota, period = (CGROUP / "cpu.max").read_text().split()
         seen = min(seen, math.ceil(int(quota) / int(period)))
     return max(seen, 1)
 
 
 def memory() -> float:
-    """Bytes that can be had without anybody's being swapped out or killed; infinite if nobody knows."""
+    """Return the bytes that can be allocated without swapping or an OOM kill; infinity if that is unknown."""
     free = math.inf
     with suppress(OSError, ValueError):
         lines = dict(line.split(":", 1) for line in MEMINFO.read_text().splitlines())

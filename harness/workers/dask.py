@@ -1,4 +1,4 @@
-"""The workers of a Dask cluster, for whoever has more to do than one machine can: nights, and sweeps."""
+"""Connects to a Dask cluster, on which nights and sweeps can use several machines."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ _CONNECT_SECONDS = 10.0
 
 
 class NoCluster(Exception):
-    """It cannot be used: the message says why, and what to do."""
+    """The Dask cluster cannot be used. The message gives the reason and the remedy."""
 
 
 def connect(address: str) -> Any:
-    """A `distributed.Client` of the scheduler at the address, "tcp://scheduler:8786". Raises NoCluster."""
+    """Return a `distributed.Client` for an address such as "tcp://scheduler:8786". Raises NoCluster."""
     try:
         import distributed
     except ImportError as error:
@@ -25,6 +25,7 @@ def connect(address: str) -> Any:
 
 
 def threads(client: Any) -> int:
-    """How much the workers do at once. While there is none, 1: something waits for the first."""
+    """Return the number of the workers' threads. Without a worker return 1, so that one task waits for the
+    first."""
     of_workers: dict[str, int] = client.nthreads()
     return max(1, sum(of_workers.values()))
