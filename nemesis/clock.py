@@ -50,12 +50,12 @@ class Clock:
     fs = frozenset({"start-clock", "stop-clock", CHECK_OFFSETS})
 
     def __init__(self) -> None:
-        self._touched: set[str] = set()
+        self._skewed: set[str] = set()
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         cluster = environment.cluster
         if operation.f == CHECK_OFFSETS:
-            return {"offsets": await self._offsets(environment)}
+            return {"offsets": await self._read_offsets(environment)}
         if operation.f == "stop-clock":
             for node in cluster.nodes:
                 await cluster.set_clock(node, RIGHT)
@@ -66,17 +66,17 @@ class Clock:
         else:
             target, kind = (operation.value, None) if isinstance(operation.value, str) else operation.value
             nodes, note = await targets.processes(environment, target)
-            skews = {node: _drawn(environment.random, kind, cluster.capabilities) for node in nodes}
-        self._touched.update(skews)
+            skews = {node: _draw_skew(environment.random, kind, cluster.capabilities) for node in nodes}
+        self._skewed.update(skews)
         for node, skew in skews.items():
             await cluster.set_clock(node, skew)
-        return {"clocks": {node: _told(skew) for node, skew in skews.items()}, **note}
+        return {"clocks": {node: _describe_skew(skew) for node, skew in skews.items()}, **note}
 
-    async def _offsets(self, environment: Environment) -> dict[str, float]:
+    async def _read_offsets(self, environment: Environment) -> dict[str, float]:
         """Return the offset in seconds of each clock that was skewed, except on dead and paused nodes."""
         found = {}
         for node in environment.cluster.nodes:
-            if node in self._touched:
+            if node in self._skewed:
                 with suppress(InjectionError):  # the node's host is lost, which the run reports
                     offset = await environment.cluster.read_clock(node)
                     if offset is not None:
@@ -84,7 +84,7 @@ class Clock:
         return found
 
 
-def _drawn(random: Random, kind: str | None, able: frozenset[str]) -> Skew:
+def _draw_skew(random: Random, kind: str | None, able: frozenset[str]) -> Skew:
     match kind:
         case "jump":
             return Skew(random.choice(OFFSETS))
@@ -96,7 +96,7 @@ def _drawn(random: Random, kind: str | None, able: frozenset[str]) -> Skew:
     return Skew(offset if "clock offset" in able else 0.0, rate=rate if "clock rate" in able else 1.0)
 
 
-def _told(skew: Skew) -> dict[str, float]:
+def _describe_skew(skew: Skew) -> dict[str, float]:
     """Return a skew as the history records it: offset, rate, and any other field that is not zero."""
     return {name: value for name, value in asdict(skew).items() if value or name in ("offset", "rate")}
 

@@ -49,22 +49,22 @@ class CrashPoint:
     fs = frozenset({"start-crash-point", "stop-crash-point"})
 
     def __init__(self) -> None:
-        self._boots: dict[asyncio.Task[None], bool] = {}
+        self._restarts: dict[asyncio.Task[None], bool] = {}
         """The pending restart of each crashed node, and whether that restart has begun."""
-        self._fell: set[str] = set()
+        self._crashed: set[str] = set()
         """The nodes that have reached the current crash points."""
         self._failed: str | None = None
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         if operation.f == "stop-crash-point":
             return await self._stop(environment)
-        plan = await _plan(environment, operation.value)
+        plan = await _draw_plan(environment, operation.value)
         plan |= await targets.unwritten(environment, plan["nodes"])
         if plan["record"] == "any":  # so that the next flush is of a vote, and not of the leader's entries
             await self._kill_leader(environment, plan)
         for node in plan["nodes"]:
             if environment.cluster.running(node):
-                await self._set(environment, node, plan)
+                await self._set_crash_point(environment, node, plan)
         if plan["record"] != "any":
             await self._kill_leader(environment, plan)
         return plan
@@ -75,12 +75,12 @@ class CrashPoint:
             await environment.cluster.kill(leader)
             self._start_later(environment, leader, plan["absence"], plan)
 
-    async def _set(self, environment: Environment, node: str, plan: Mapping[str, Any]) -> None:
-        def sprung() -> None:
-            self._fell.add(node)
+    async def _set_crash_point(self, environment: Environment, node: str, plan: Mapping[str, Any]) -> None:
+        def on_crash() -> None:
+            self._crashed.add(node)
             self._start_later(environment, node, plan["boot"], plan)
 
-        await environment.cluster.set_trap(node, plan["step"], plan["record"], sprung)
+        await environment.cluster.set_trap(node, plan["step"], plan["record"], on_crash)
 
     def _start_later(
         self, environment: Environment, node: str, delay: float, plan: Mapping[str, Any]
@@ -91,30 +91,30 @@ class CrashPoint:
             await asyncio.sleep(delay)
             cluster = environment.cluster
             if plan.get("heirless") and node != plan.get("leader"):
-                for one in await _knowing(environment, plan):
+                for one in await _find_witnesses(environment, plan):
                     await cluster.kill(one)
             if cluster.running(node) or node in environment.taken:
                 return
-            self._boots[task] = True
+            self._restarts[task] = True
             await environment.start(node)
             # The process may have exited at once, which the world reports.
             if plan["again"] and node in plan["nodes"] and cluster.running(node):
-                await self._set(environment, node, plan)
+                await self._set_crash_point(environment, node, plan)
             if plan.get("target") == VOTERS and plan["leader"] not in environment.taken:
                 await environment.start(plan["leader"])  # otherwise no majority could elect a leader
 
         def started(task: asyncio.Task[None]) -> None:
-            self._boots.pop(task, None)
+            self._restarts.pop(task, None)
             error = None if task.cancelled() else task.exception()
             if error is not None:  # any error means that the node is not running as recorded
                 self._failed = str(error) if isinstance(error, SetupError) else raised(error)
 
         task = asyncio.get_running_loop().create_task(start())
-        self._boots[task] = False
+        self._restarts[task] = False
         task.add_done_callback(started)
 
     async def _stop(self, environment: Environment) -> Any:
-        for task, starting in list(self._boots.items()):
+        for task, starting in list(self._restarts.items()):
             if starting:  # a cancelled start would obstruct the next one
                 await asyncio.wait([task])
             else:
@@ -123,12 +123,12 @@ class CrashPoint:
             raise InjectionError(f"a node that fell into a trap did not start again: {self._failed}")
         for node in environment.cluster.nodes:
             await environment.cluster.clear_traps(node)
-        fell, self._fell = self._fell, set()
+        fell, self._crashed = self._crashed, set()
         started = await start_again(environment)
         return {"nodes": started, "fell": [node for node in environment.cluster.nodes if node in fell]}
 
 
-async def _knowing(environment: Environment, plan: Mapping[str, Any]) -> list[str]:
+async def _find_witnesses(environment: Environment, plan: Mapping[str, Any]) -> list[str]:
     """Return the nodes that know what the crashed nodes may have lost: the new leader, or all other
     servers."""
     away = [node for node in (*plan["nodes"], plan.get("leader")) if node is not None]
@@ -139,7 +139,7 @@ async def _knowing(environment: Environment, plan: Mapping[str, Any]) -> list[st
     return [node for node in home.nodes[: home.servers] if node not in away]
 
 
-async def _plan(environment: Environment, given: Any) -> dict[str, Any]:
+async def _draw_plan(environment: Environment, given: Any) -> dict[str, Any]:
     """Return all parameters of a crash point fault. They are drawn, unless `given` has them already."""
     if isinstance(given, Mapping):
         return dict(given)

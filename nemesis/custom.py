@@ -53,7 +53,7 @@ class Nemesis(ABC):
         more."""
 
 
-class _Adapted:
+class _UserNemesisAdapter:
     """Adapts a user's `Nemesis` to the harness's interface, `harness.test.Nemesis`."""
 
     def __init__(self, own: Nemesis, name: str) -> None:
@@ -71,11 +71,11 @@ class _Adapted:
         nodes, note = await nodes_of.processes(environment, operation.value)
         self._hit.update(dict.fromkeys(nodes))
         told = await self._own.start(cluster, nodes)
-        said = {} if told is None else {"told": told}
-        return {"target": nodes_of.name(operation.value), "nodes": nodes, **note, **said}
+        fields = {} if told is None else {"told": told}
+        return {"target": nodes_of.name(operation.value), "nodes": nodes, **note, **fields}
 
 
-class _Told(Nemesis):
+class _Placeholder(Nemesis):
     """A placeholder for a user's nemesis in a stored run that is only checked."""
 
     async def start(self, cluster: Cluster, nodes: Sequence[str]) -> object:
@@ -88,7 +88,7 @@ class _Told(Nemesis):
 def factory(name: str, told: bool) -> Factory:
     """Return the factory for the class `name`. If `told`, the class is not imported. Raises NemesisError."""
     try:
-        own: Nemesis = _Told() if told else registry.find("nemesis", name, {}, Nemesis)
+        own: Nemesis = _Placeholder() if told else registry.find("nemesis", name, {}, Nemesis)
     except registry.UnknownName as error:
         raise NemesisError(str(error)) from error
     kind = re.sub(r"(?<=[a-z0-9])(?=[A-Z])", "-", name.rpartition(":")[2]).lower()
@@ -99,7 +99,7 @@ def factory(name: str, told: bool) -> Factory:
         return Package(
             name=kind,
             capabilities=own.needs,
-            nemesis=_Adapted(own, kind),
+            nemesis=_UserNemesisAdapter(own, kind),
             generator=faults(kind, list(own.targets), timing, random),
             final_generator=Operation(f"stop-{kind}"),
             marks=(Mark(kind, frozenset({f"start-{kind}"}), frozenset({f"stop-{kind}"}), "#525252"),),

@@ -16,7 +16,7 @@ from splitbrain.nemesis.schedule import Timing, faults
 
 CONDITIONS = ("full", "failing", "rotten", "misdirected", "read-only")
 """The conditions of a broken disk."""
-_FOR_GOOD = ("rotten", "misdirected")
+_PERMANENT = ("rotten", "misdirected")
 """The conditions that a heal does not undo."""
 
 
@@ -34,60 +34,60 @@ class Disk:
     fs = frozenset({"start-disk", "stop-disk"})
 
     def __init__(self) -> None:
-        self._harmed: set[str] = set()
+        self._affected: set[str] = set()
         self._damaged: set[str] = set()
         """The nodes that have not restarted since their log was damaged."""
-        self._spoilt: set[str] = set()
+        self._ever_damaged: set[str] = set()
         """The nodes whose log was ever damaged."""
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         cluster = environment.cluster
         if operation.f == "stop-disk":
-            for node in self._harmed:  # damage to the log stays
+            for node in self._affected:  # damage to the log stays
                 await cluster.set_disk(node, "ordinary")
-            hit = (self._harmed | self._damaged) - environment.taken
+            hit = (self._affected | self._damaged) - environment.taken
             ended = []
             for node in cluster.nodes:
                 if node in hit & self._damaged:
                     await cluster.kill(node)
                 if node in hit and not cluster.running(node):
                     ended.append(node)
-            self._harmed.clear()
+            self._affected.clear()
             self._damaged.clear()
             return {"nodes": await start_again(environment, ended)}
         given = operation.value
         target, condition = (given, given["condition"]) if isinstance(given, Mapping) else given
         nodes, note = await targets.processes(environment, target)
-        if condition in _FOR_GOOD:
+        if condition in _PERMANENT:
             if not isinstance(given, Mapping):
-                nodes = self._but_no_majority(environment, nodes)
+                nodes = self._limit_to_minority(environment, nodes)
             damage = cluster.rot if condition == "rotten" else cluster.misdirect
             files = environment.system.files("log")
             note["damaged"] = {node: await damage(node, "log", files) for node in nodes}
             self._damaged.update(node for node, what in note["damaged"].items() if what is not None)
-            self._spoilt |= self._damaged
+            self._ever_damaged |= self._damaged
         else:
             note |= await targets.unwritten(environment, nodes)
-            self._harmed.update(nodes)
+            self._affected.update(nodes)
             for node in nodes:
                 await cluster.set_disk(node, condition)
         return {"target": targets.name(target), "nodes": nodes, "condition": condition, **note}
 
-    def _but_no_majority(self, environment: Environment, nodes: Sequence[str]) -> list[str]:
+    def _limit_to_minority(self, environment: Environment, nodes: Sequence[str]) -> list[str]:
         """Return those of `nodes` whose log may be damaged: over the whole run a minority, or one of two
         servers.
 
         A node that finds damage may never start again. Without this limit, two faults could leave no
         majority, and the run would show nothing.
         """
-        spoilt = set(self._spoilt)
+        damaged_nodes = set(self._ever_damaged)
         for node in nodes:
             where = environment.options.home(node)
             servers = where.nodes[: where.servers]
             room = max(1, len(servers) - majority(len(servers)))
-            if node not in servers or len(spoilt.intersection(servers) | {node}) <= room:
-                spoilt.add(node)
-        return [node for node in nodes if node in spoilt]
+            if node not in servers or len(damaged_nodes.intersection(servers) | {node}) <= room:
+                damaged_nodes.add(node)
+        return [node for node in nodes if node in damaged_nodes]
 
 
 def broken_disk(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:

@@ -54,13 +54,13 @@ class Maintenance:
         began = loop.time()
         nodes, note = await targets.processes(environment, target)
         waited = round(loop.time() - began, 9)
-        told = {"target": targets.name(target), "nodes": nodes, "condition": work, "waited": waited, **note}
+        fields = {"target": targets.name(target), "nodes": nodes, "condition": work, "waited": waited, **note}
         if background:
             self._working.append(loop.create_task(_operate(environment, nodes, work)))
-            return {**told, "background": True}
-        environment.plans.append((loop.time(), operation.f, told))
+            return {**fields, "background": True}
+        environment.plans.append((loop.time(), operation.f, fields))
         done, refused = await _operate(environment, nodes, work)
-        return {**told, "nodes": done, **refused}
+        return {**fields, "nodes": done, **refused}
 
 
 async def _operate(

@@ -67,7 +67,7 @@ class Membership:
             return {}
         given, system = operation.value, environment.system
         target, change = (given, given["change"]) if isinstance(given, Mapping) else given
-        told = targets.name(target) if isinstance(given, Mapping) else f"{change} {target}"
+        target_name = targets.name(target) if isinstance(given, Mapping) else f"{change} {target}"
         loop = asyncio.get_running_loop()
         begun = loop.time()
         nodes, note = await targets.processes(environment, target)
@@ -75,17 +75,21 @@ class Membership:
         if isinstance(given, Mapping):  # in a move or a clone, the order says which node is which
             nodes.sort(key=list(given["nodes"]).index)
         if not isinstance(given, Mapping) or given["nodes"]:  # a change that hit no node is repeated as such
-            nodes = self._chosen(environment, nodes, change)
+            nodes = self._choose_nodes(environment, nodes, change)
         environment.taken.update(nodes)
         environment.plans.append((loop.time(), operation.f, {"change": change, "nodes": nodes}))
         done = change
-        if change in LOSES_A_DISK and nodes and (why := await self._spared(environment, nodes[0])):
+        if (
+            change in LOSES_A_DISK
+            and nodes
+            and (why := await self._explain_unsafe_loss(environment, nodes[0]))
+        ):
             done, note = "restart", {"note": f"{why}: it was only restarted"}
-        if not await self._do(environment, system, done, nodes):
+        if not await self._perform_change(environment, system, done, nodes):
             note = {"note": f"{nodes[0]} was not made the leader"}
-        return {"target": told, "change": change, "nodes": nodes, "waited": waited, **note}
+        return {"target": target_name, "change": change, "nodes": nodes, "waited": waited, **note}
 
-    def _chosen(self, environment: Environment, nodes: list[str], change: str) -> list[str]:
+    def _choose_nodes(self, environment: Environment, nodes: list[str], change: str) -> list[str]:
         """Return the nodes to change, given the target's nodes: all of them, one, or a pair."""
         if change == "restart":
             return nodes
@@ -100,7 +104,9 @@ class Membership:
         others = nodes[1:2] or [node for node in running if node not in nodes]
         return nodes[:1] + environment.random.sample(others, min(1, len(others)))
 
-    async def _do(self, environment: Environment, system: Any, change: str, nodes: Sequence[str]) -> bool:
+    async def _perform_change(
+        self, environment: Environment, system: Any, change: str, nodes: Sequence[str]
+    ) -> bool:
         """Perform the change. Return False if it was a hand-over that did not succeed."""
         cluster = environment.cluster
         match change, nodes:
@@ -127,7 +133,7 @@ class Membership:
             case "clone", [node, other]:
                 await cluster.kill(node)
                 self._lost.append(node)
-                with _said(f"{node} cannot be made a clone of {other}"):
+                with _as_injection_error(f"{node} cannot be made a clone of {other}"):
                     await system.impersonate(cluster, environment.options, node, other)
                 await environment.start(node)
             case _:
@@ -148,12 +154,12 @@ class Membership:
 
     async def _replace(self, environment: Environment, node: str) -> None:
         system: Any = environment.system
-        with _said(f"{node} cannot be replaced"):
+        with _as_injection_error(f"{node} cannot be replaced"):
             await system.forget(environment.cluster, environment.options, node)
         await environment.start(node)
         self._lost.remove(node)
 
-    async def _spared(self, environment: Environment, node: str) -> str:
+    async def _explain_unsafe_loss(self, environment: Environment, node: str) -> str:
         """Return why the cluster could not survive the loss of this node's disk, or "" if it could."""
         home, system = environment.options.home(node), environment.system
         servers = home.nodes[: home.servers]
@@ -170,7 +176,7 @@ class Membership:
 
 
 @contextmanager
-def _said(what: str) -> Iterator[None]:
+def _as_injection_error(what: str) -> Iterator[None]:
     """Turn an error of the adapter into an InjectionError whose message begins with `what`."""
     try:
         yield

@@ -149,7 +149,7 @@ class AtMoment:
         self._nemesis = nemesis
         self._moment, self._delay_max = parse_moment(moment)
         self._exempt = exempt
-        self._logs: _Logs | None = None
+        self._logs: _LogFollower | None = None
         """The positions in the logs, shared by consecutive `await-moment` operations."""
         self._logged: str | None = None
         """The node at which the last `await-moment` operation saw the moment."""
@@ -158,7 +158,7 @@ class AtMoment:
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         if operation.f == AWAIT_MOMENT:
-            return await self._watch(environment, operation.value)
+            return await self._await_moment(environment, operation.value)
         self._logs = None
         given = operation.value if isinstance(operation.value, Mapping) else {}
         if "deposed" in given:
@@ -181,9 +181,9 @@ class AtMoment:
         try:
             async with asyncio.timeout(PATIENCE_SECONDS):
                 if self._moment == ELECTION:
-                    await _election(environment, note)
+                    await _cause_election(environment, note)
                 else:
-                    logged = logged or await _Logs(environment.cluster).await_line(self._text)
+                    logged = logged or await _LogFollower(environment.cluster).await_line(self._text)
                     environment = replace(environment, one=logged)
         except TimeoutError:
             note |= {"note": f"{self._moment} did not come within {PATIENCE_SECONDS:g} s", "missed": True}
@@ -191,19 +191,19 @@ class AtMoment:
             await asyncio.sleep(environment.random.uniform(0.0, self._delay_max))
         await await_idle()
         waited = loop.time() - began
-        told: dict[str, Any] = await self._nemesis.invoke(environment, operation)
+        completion: dict[str, Any] = await self._nemesis.invoke(environment, operation)
         # Without `waited`, a fault begins at its completion: after it has waited for a leader, too.
-        waited = waited + told["waited"] if "waited" in told else loop.time() - began
-        return {**told, "moment": self._moment, "waited": round(waited, 9), **note}
+        waited = waited + completion["waited"] if "waited" in completion else loop.time() - began
+        return {**completion, "moment": self._moment, "waited": round(waited, 9), **note}
 
     @property
     def _text(self) -> str:
         return self._moment.removeprefix(LOG)
 
-    async def _watch(self, environment: Environment, seconds: float) -> dict[str, Any]:
+    async def _await_moment(self, environment: Environment, seconds: float) -> dict[str, Any]:
         began, nodes = self._action
         if self._moment != ACTION:
-            logs = self._logs = self._logs or _Logs(environment.cluster)
+            logs = self._logs = self._logs or _LogFollower(environment.cluster)
             with suppress(TimeoutError):
                 async with asyncio.timeout(seconds):
                     self._logged = await logs.await_line(self._text)
@@ -214,7 +214,7 @@ class AtMoment:
         return {"awaited": self._moment, "node": self._logged}
 
 
-async def _election(environment: Environment, note: dict[str, Any]) -> None:
+async def _cause_election(environment: Environment, note: dict[str, Any]) -> None:
     """Depose the leader, and return as soon as another node leads. Adds `deposed` to the note."""
     system, cluster = environment.system, environment.cluster
     loop = asyncio.get_running_loop()
@@ -264,12 +264,12 @@ async def _depose(environment: Environment, leader: str, heir: str | None) -> No
         ) from error
 
 
-class _Logs:
+class _LogFollower:
     """A reader of the lines that the nodes log after it was created."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._paths = {node: cluster.log(node) for node in cluster.nodes}
-        self._read = {node: _size(path) for node, path in self._paths.items()}
+        self._read = {node: _file_size(path) for node, path in self._paths.items()}
 
     async def await_line(self, text: str) -> str:
         """Return the node in whose log the text appears next."""
@@ -277,19 +277,19 @@ class _Logs:
         while True:
             for node, path in self._paths.items():
                 self._read[node] = node_logs.resume_at(path, self._read[node])
-                new = _since(path, self._read[node])
+                new = _read_from(path, self._read[node])
                 self._read[node] += new.rfind(b"\n") + 1  # the last line may be incomplete
                 if wanted in new:
                     return node
             await asyncio.sleep(_LOG_POLL_SECONDS)
 
 
-def _size(log: Path) -> int:
+def _file_size(log: Path) -> int:
     return log.stat().st_size if log.exists() else 0
 
 
-def _since(log: Path, start: int) -> bytes:
-    if _size(log) <= start:
+def _read_from(log: Path, start: int) -> bytes:
+    if _file_size(log) <= start:
         return b""
     with log.open("rb") as file:
         file.seek(start)

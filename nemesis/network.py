@@ -73,11 +73,11 @@ class Network:
 
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         cluster, distances = environment.cluster, environment.options.distances()
-        reset = await self._end()
+        reset = await self._stop_repeating()
         if operation.f == "stop-network":
             await cluster.shape(distances)
             return reset
-        links, note = await _links(environment, operation.value["links"])
+        links, note = await _resolve_links(environment, operation.value["links"])
         shape, repeats = values.shape_of(operation.value), values.repeats_of(operation.value)
         farther = {
             link: replace(shape, latency_ms=shape.latency_ms + distances[link].latency_ms)
@@ -87,7 +87,7 @@ class Network:
         shaped = {**distances, **dict.fromkeys(links, shape), **farther} if shape != Shape() else distances
         await cluster.shape(shaped)
         if repeats.flap_seconds:
-            self._repeat(repeats.flap_seconds, _alternating(cluster.shape, distances, shaped))
+            self._repeat(repeats.flap_seconds, _make_alternator(cluster.shape, distances, shaped))
         if repeats.reset_seconds:
             await self._reset(environment, links)
             note["reset"] = self._resets
@@ -105,13 +105,13 @@ class Network:
 
         self._repeating.append(asyncio.get_running_loop().create_task(repeat()))
 
-    async def _end(self) -> dict[str, Any]:
+    async def _stop_repeating(self) -> dict[str, Any]:
         """Stop flapping and resetting, and return the fields for the stop's value.
 
         Raises InjectionError if a repetition has failed.
         """
         repeating, self._repeating = self._repeating, []
-        said, self._resets = {"reset": self._resets} if self._resets else {}, 0
+        fields, self._resets = {"reset": self._resets} if self._resets else {}, 0
         for task in repeating:
             if task.done() and (error := task.exception()) is not None:
                 why = str(error) if isinstance(error, InjectionError) else raised(error)
@@ -119,10 +119,10 @@ class Network:
             task.cancel()
             with suppress(asyncio.CancelledError):
                 await task
-        return said
+        return fields
 
 
-def _alternating(
+def _make_alternator(
     shape: Callable[[Any], Awaitable[None]], *shapes: Mapping[Link, Shape]
 ) -> Callable[[], Awaitable[None]]:
     """Return a function that applies the next of `shapes` on each call, in rotation."""
@@ -136,7 +136,7 @@ def _alternating(
     return change
 
 
-async def _links(environment: Environment, specification: Any) -> tuple[list[Link], dict[str, Any]]:
+async def _resolve_links(environment: Environment, specification: Any) -> tuple[list[Link], dict[str, Any]]:
     """Return the links that a specification means, and any further fields for the history."""
     nodes, random = environment.cluster.nodes, environment.random
     everything = list(permutations(nodes, 2))
@@ -180,11 +180,11 @@ def network(nodes: int, timing: Timing, random: Random, able: frozenset[str]) ->
         *([SLOW_WAN] if SEVERAL_DATACENTERS in able else []),
     ]
     kinds = [{"target": name, **specification} for name, specification in KINDS.items()]
-    kinds += [_said(name) for name in timing.targets if "=" in name]
+    kinds += [_parse_specification(name) for name in timing.targets if "=" in name]
     # The simulator draws only the mixtures, so that its seeds keep their meaning.
     everything = [*mixtures, *(kinds if timing.targets or "jitter" in able else [])]
     offered = chosen(everything, timing.targets)
-    possible = [kept for specification in offered if (kept := _possible(specification, able))]
+    possible = [kept for specification in offered if (kept := _restrict_to_world(specification, able))]
     return Package(
         name="network",
         capabilities=frozenset()
@@ -199,7 +199,7 @@ def network(nodes: int, timing: Timing, random: Random, able: frozenset[str]) ->
     )
 
 
-def _possible(specification: Mapping[str, Any], able: frozenset[str]) -> Mapping[str, Any] | None:
+def _restrict_to_world(specification: Mapping[str, Any], able: frozenset[str]) -> Mapping[str, Any] | None:
     """Return the part of a specification that the world supports, or None. Only a mixture can be done in
     part."""
     if "target" in specification:
@@ -212,15 +212,15 @@ def _possible(specification: Mapping[str, Any], able: frozenset[str]) -> Mapping
     return kept if len(kept) > 1 else None
 
 
-def _said(text: str) -> dict[str, Any]:
+def _parse_specification(text: str) -> dict[str, Any]:
     """Parse a user's specification, such as "lost=0.2+links=one". Raises UnknownTarget."""
-    said: dict[str, Any] = {"links": "all"}
+    fields: dict[str, Any] = {"links": "all"}
     for part in text.split("+"):
         name, _, value = part.partition("=")
         try:
-            said[name.strip()] = float(value)
+            fields[name.strip()] = float(value)
         except ValueError:
-            said[name.strip()] = value.strip()
-    if why := values.wrong("start-network", said, ()):
+            fields[name.strip()] = value.strip()
+    if why := values.wrong("start-network", fields, ()):
         raise UnknownTarget(f"{text}: {'join parameters with `+`, not `:`' if ':' in text else why}")
-    return {"target": text, **said}
+    return {"target": text, **fields}

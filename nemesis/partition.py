@@ -64,13 +64,15 @@ class Partition:
             await environment.cluster.cut(())
             return {"cut": []}
         if operation.value in (SUCCESSION, SUCCESSOR):
-            grudge, note = await self._succession(environment, first=operation.value == SUCCESSION)
+            grudge, note = await self._draw_succession(environment, first=operation.value == SUCCESSION)
         else:
-            grudge, note = await _grudge(environment, operation.value)
+            grudge, note = await _draw_grudge(environment, operation.value)
         await environment.cluster.cut(grudge)
         return {"target": targets.name(operation.value), "cut": sorted(grudge), **note}
 
-    async def _succession(self, environment: Environment, *, first: bool) -> tuple[Grudge, dict[str, Any]]:
+    async def _draw_succession(
+        self, environment: Environment, *, first: bool
+    ) -> tuple[Grudge, dict[str, Any]]:
         """Cut the present leader off, with a minority that was not cut off before."""
         environment = targets.at_home(environment if first else replace(environment, where=self._where))
         self._where = environment.where
@@ -87,7 +89,9 @@ class Partition:
         return grudges.complete_grudge([lost, [node for node in nodes if node not in lost]]), note
 
 
-async def _grudge(environment: Environment, target: str | Mapping[str, Any]) -> tuple[Grudge, dict[str, Any]]:
+async def _draw_grudge(
+    environment: Environment, target: str | Mapping[str, Any]
+) -> tuple[Grudge, dict[str, Any]]:
     """Return the links to cut for a target, and any further fields for the history."""
     environment = targets.at_home(environment)
     nodes, random = environment.cluster.nodes, environment.random
@@ -142,7 +146,7 @@ def partition(nodes: int, timing: Timing, random: Random, able: frozenset[str]) 
     elif timing.short_reigns:
         schedule = short_reigns("partition", timing, random)
     else:
-        schedule = _halved(faults("partition", possible, timing, random, always, 2 * reign), reign)
+        schedule = _add_successors(faults("partition", possible, timing, random, always, 2 * reign), reign)
     return Package(
         name="partition",
         capabilities=frozenset({"cut"}),
@@ -153,7 +157,7 @@ def partition(nodes: int, timing: Timing, random: Random, able: frozenset[str]) 
     )
 
 
-def _halved(schedule: Sequence[Operation], reign: float) -> list[Operation]:
+def _add_successors(schedule: Sequence[Operation], reign: float) -> list[Operation]:
     """Return the schedule with a second half added to each succession that is long enough for two leaders."""
     found: list[Operation] = []
     for start, stop in zip(schedule[::2], schedule[1::2], strict=True):

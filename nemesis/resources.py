@@ -31,7 +31,7 @@ KINDS: Mapping[str, tuple[Scarcity, str]] = {
 }
 """The limit of each fault, and the colour of its mark in the report."""
 
-_COMPLAINT = re.compile(
+_SHORTAGE_MESSAGE = re.compile(
     rb"too many open files|cannot allocate|out of memory|outofmemory|memoryerror|bad_alloc",
     re.IGNORECASE,
 )
@@ -61,7 +61,7 @@ class Resources:
                 self._hit.setdefault(node, cluster.log(node).stat().st_size)
             await asyncio.gather(*(cluster.starve(node, self._scarcity) for node in nodes))
             if self._scarcity.descriptors is not None:
-                closed = await asyncio.gather(*(_is_closed(cluster, node) for node in nodes))
+                closed = await asyncio.gather(*(_is_refusing_connections(cluster, node) for node in nodes))
                 self._closed.update(node for node, is_closed in zip(nodes, closed, strict=True) if is_closed)
             return {"target": targets.name(operation.value), "nodes": nodes, **note}
         hit = {node: self._hit[node] for node in cluster.nodes if node in self._hit}
@@ -72,12 +72,12 @@ class Resources:
         ended = [node for node in hit if not cluster.running(node) and not ends[node].expected]
         known = {*ended, *self._closed}
         self._closed.clear()
-        lacked = [node for node in hit if node in known or _complains(cluster.log(node), hit[node])]
-        told = {"lacked": lacked} if self._scarcity.processor == 1.0 else {}
-        return {"nodes": await start_again(environment, ended), **told}
+        lacked = [node for node in hit if node in known or _has_logged_shortage(cluster.log(node), hit[node])]
+        fields = {"lacked": lacked} if self._scarcity.processor == 1.0 else {}
+        return {"nodes": await start_again(environment, ended), **fields}
 
 
-async def _is_closed(cluster: Cluster, node: str) -> bool:
+async def _is_refusing_connections(cluster: Cluster, node: str) -> bool:
     """Return whether the node fails to accept connections. Return False if the probe cannot run."""
     try:
         done = await cluster.run(node, [*cluster.python(node), "-S", "-c", inspect.getsource(accept_probe)])
@@ -86,14 +86,14 @@ async def _is_closed(cluster: Cluster, node: str) -> bool:
     return bool(done.stdout)
 
 
-def _complains(log: Path, since: int) -> bool:
+def _has_logged_shortage(log: Path, since: int) -> bool:
     """Return whether the log reports a shortage after the offset `since`."""
     with log.open("rb") as file:
         file.seek(node_logs.resume_at(log, since))
-        return _COMPLAINT.search(file.read()) is not None
+        return _SHORTAGE_MESSAGE.search(file.read()) is not None
 
 
-def _factory(name: str) -> Factory:
+def _make_factory(name: str) -> Factory:
     scarcity, colour = KINDS[name]
 
     def package(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:
@@ -109,4 +109,4 @@ def _factory(name: str) -> Factory:
     return package
 
 
-processor, memory, descriptors = map(_factory, KINDS)
+processor, memory, descriptors = map(_make_factory, KINDS)

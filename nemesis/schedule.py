@@ -192,7 +192,7 @@ def faults(
     turns = range(number, count, kinds)
     brief = min(period, timing.period) if timing.long_fault_seconds else period
     schedule: list[Operation] = []
-    drawn = _draw(targets, len(turns), random, always)
+    drawn = _draw_targets(targets, len(turns), random, always)
     for own, (turn, target) in enumerate(zip(turns, drawn, strict=True)):
         latest_stop = lead_in + (turn + _LATEST_STOP) * period
         if timing.duration:
@@ -213,7 +213,7 @@ def chosen(targets: Sequence[Any], names: Sequence[str]) -> Sequence[Any]:
     UnknownTarget."""
     by_name: dict[str, list[Any]] = {}
     for target in targets:
-        for name in _names(target):
+        for name in _list_target_names(target):
             by_name.setdefault(name, []).append(target)
     for name in names:
         if name not in by_name:
@@ -222,7 +222,7 @@ def chosen(targets: Sequence[Any], names: Sequence[str]) -> Sequence[Any]:
     return [target for name in names for target in by_name[name]] or targets
 
 
-def _names(target: Any) -> Sequence[str]:
+def _list_target_names(target: Any) -> Sequence[str]:
     """Return the names that select a target: that of its nodes, and that of its action if it has one."""
     if isinstance(target, Mapping):
         return [str(target.get("target", target["links"]))]
@@ -243,7 +243,7 @@ def short_reigns(name: str, timing: Timing, random: Random, *, starts_again: boo
     return schedule
 
 
-def _draw(targets: Sequence[Any], count: int, random: Random, always: Any) -> list[Any]:
+def _draw_targets(targets: Sequence[Any], count: int, random: Random, always: Any) -> list[Any]:
     """Return `count` targets in random order, including `always` if it is one of `targets`."""
     others = [target for target in targets if target != always]
     drawn: list[Any] = []

@@ -19,7 +19,7 @@ from splitbrain.nemesis.swarm import swarm
 _ENOUGH_NODES = 5
 """The cluster size at which two faults that hit one node each leave a majority."""
 
-_OF_LINKS = shapes.KERNELS | {"cut", "resets"}
+_LINK_CAPABILITIES = shapes.KERNELS | {"cut", "resets"}
 """The capabilities that act on links. A single node has no links."""
 
 
@@ -42,7 +42,7 @@ def package(
     the world lacks.
     """
     if nodes < 2:
-        capabilities -= _OF_LINKS
+        capabilities -= _LINK_CAPABILITIES
     known = {**registry(), **beyond()}
     wanted = [name.strip() for name in names.split(",") if name.strip()]
     if wanted == ["none"]:
@@ -53,14 +53,14 @@ def package(
     if len(wanted) > 1 and (alone := {"none", "all", "swarm"}.intersection(wanted)):
         raise NemesisError(f"{names}: {' and '.join(sorted(alone))} cannot be joined with others")
     asked = [name for name in registry() if name not in RUN_CAPABILITIES.keys() - capabilities]
-    targets = dict.fromkeys(asked, ()) if everything else _targets(names, wanted, known)
+    targets = dict.fromkeys(asked, ()) if everything else _parse_targets(names, wanted, known)
     if {"disk", "broken-disk"} <= set(targets):
         raise NemesisError("disk and broken-disk are the same disks: name one of them")
     chosen: list[Package] = []
     skipped: dict[str, str] = {}
     in_part: dict[str, str] = {}
     together = nodes >= _ENOUGH_NODES or not timing.fault_seconds
-    factories = _in_order(targets, known, told)
+    factories = _order_factories(targets, known, told)
     taking_turns = [
         name
         for name, factory in factories.items()
@@ -81,7 +81,7 @@ def package(
         except UnknownTarget as error:
             raise NemesisError(f"{name}: {error}") from error
         lacking = made.capabilities - capabilities
-        if nodes < 2 and lacking & _OF_LINKS:
+        if nodes < 2 and lacking & _LINK_CAPABILITIES:
             skipped[name] = "links need at least 2 nodes (--nodes)"
         elif lacking:
             skipped[name] = incapable(lacking, forbidden or {})
@@ -95,7 +95,7 @@ def package(
     return compose(chosen, name=name, skipped={**skipped, **in_part}, moment=moment)
 
 
-def _targets(
+def _parse_targets(
     names: str, wanted: Sequence[str], known: Mapping[str, Factory]
 ) -> Mapping[str, tuple[str, ...]]:
     """Return the targets that are named for each nemesis. An empty tuple means all of its targets."""
@@ -117,7 +117,7 @@ def _targets(
     return found
 
 
-def _in_order(names: Iterable[str], known: Mapping[str, Factory], told: bool) -> Mapping[str, Factory]:
+def _order_factories(names: Iterable[str], known: Mapping[str, Factory], told: bool) -> Mapping[str, Factory]:
     """Return the factories of these nemeses in the order of healing, which begins with the user's own."""
     others = {name: custom.factory(name, told) for name in names if name not in known}
     return {**others, **{name: known[name] for name in known if name in names}}

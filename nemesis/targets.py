@@ -30,7 +30,7 @@ DATACENTER = "datacenter"
 ALL_DOWN = "all_down"
 """The field that is true in the completion of a fault that found no running node."""
 
-_LEADER_PATIENCE = 3.0
+_LEADER_TIMEOUT_SECONDS = 3.0
 """The seconds to wait for a leader. An election that is under way is over by then."""
 
 _LEADER_POLL = 0.1
@@ -67,8 +67,8 @@ async def leader(environment: Environment, target: str = LEADER) -> tuple[str, d
     """
     environment = at_home(environment)
     if target != LEADER:
-        await _end_of_reign(environment)
-    found = await _present_leader(environment)
+        await _await_leader_loss(environment)
+    found = await _await_leader(environment)
     if target != LEADER:
         await asyncio.sleep(environment.random.random() * environment.random.choice(_REIGNS))
     await await_idle()
@@ -94,12 +94,12 @@ def datacenter(environment: Environment) -> Sequence[str]:
     return environment.random.choice(environment.options.apart()).nodes
 
 
-async def _present_leader(environment: Environment) -> tuple[str, dict[str, Any]]:
+async def _await_leader(environment: Environment) -> tuple[str, dict[str, Any]]:
     cluster = environment.cluster
     # An adapter without `leader` never names one, so waiting would only shorten the fault.
     named = getattr(type(environment.system), "leader", None) is not System.leader
     try:
-        async with asyncio.timeout(_LEADER_PATIENCE if named else 0):
+        async with asyncio.timeout(_LEADER_TIMEOUT_SECONDS if named else 0):
             while True:
                 node = await ask_for_leader(environment)
                 if node in cluster.nodes:
@@ -118,11 +118,11 @@ async def _present_leader(environment: Environment) -> tuple[str, dict[str, Any]
     return environment.random.choice(running or possible), {"note": f"{why}; another node was taken"}
 
 
-async def _end_of_reign(environment: Environment) -> None:
+async def _await_leader_loss(environment: Environment) -> None:
     """Wait briefly until the present leader, if there is one, has lost its leadership."""
     present = await ask_for_leader(environment)
     try:
-        async with asyncio.timeout(_LEADER_PATIENCE):
+        async with asyncio.timeout(_LEADER_TIMEOUT_SECONDS):
             while present is not None:
                 await asyncio.sleep(_LEADER_POLL)
                 if await ask_for_leader(environment) != present:

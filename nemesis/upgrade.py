@@ -21,7 +21,7 @@ from splitbrain.harness.worlds import InjectionError, SetupError
 from splitbrain.nemesis import targets
 from splitbrain.nemesis.schedule import Timing, faults
 
-_PATIENCE_SECONDS = 5.0
+_READY_TIMEOUT_SECONDS = 5.0
 """How long to wait for the cluster to be ready before the next node is switched. Other faults may prevent
 readiness, so after one timeout the remaining nodes do not wait. Otherwise all other faults would be late."""
 
@@ -35,7 +35,7 @@ class Upgrade:
     async def invoke(self, environment: Environment, operation: Operation) -> Any:
         if operation.f == "stop-upgrade":
             nodes = [node for node in environment.cluster.nodes if node in environment.changed]
-            await self._roll(environment, nodes, environment.options)
+            await self._restart_in_turn(environment, nodes, environment.options)
             environment.changed.clear()
             return {"nodes": nodes}
         loop = asyncio.get_running_loop()
@@ -43,13 +43,15 @@ class Upgrade:
         nodes, note = await targets.processes(environment, operation.value)
         waited = round(loop.time() - began, 9)
         environment.plans.append((loop.time(), operation.f, {"nodes": nodes}))
-        await self._roll(environment, nodes, environment.options.upgraded())
+        await self._restart_in_turn(environment, nodes, environment.options.upgraded())
         to = list(map(redaction.assignment, environment.options.upgrade_to))
         return {"target": targets.name(operation.value), "nodes": nodes, "to": to, "waited": waited, **note}
 
-    async def _roll(self, environment: Environment, nodes: Sequence[str], options: Options) -> None:
+    async def _restart_in_turn(
+        self, environment: Environment, nodes: Sequence[str], options: Options
+    ) -> None:
         cluster, system = environment.cluster, environment.system
-        patience = min(_PATIENCE_SECONDS, system.recovery_bound(environment.options))
+        timeout = min(_READY_TIMEOUT_SECONDS, system.recovery_bound(environment.options))
         for node in nodes:
             environment.changed[node] = options
             await cluster.resume(node)  # a paused process does not handle the signal to stop
@@ -60,10 +62,10 @@ class Upgrade:
             except SetupError as error:
                 raise InjectionError(f"{node} does not start as it is to be: {error}") from error
             try:
-                if patience:
-                    await system.await_ready(cluster, environment.options, patience)
+                if timeout:
+                    await system.await_ready(cluster, environment.options, timeout)
             except (SetupError, Refused, Indeterminate, OSError):
-                patience = 0.0
+                timeout = 0.0
 
 
 def upgrade(nodes: int, timing: Timing, random: Random, able: frozenset[str]) -> Package:

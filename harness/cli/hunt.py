@@ -42,10 +42,12 @@ def add(commands: Any) -> None:
         "--resume", action="store_true", help="resume the last hunt; with --budget, also a finished one"
     )
     add_options(hunt.add_argument, "hunt")
-    add_trust(hunt, _hunt, "with --resume: use any code, commands and hosts that the hunt's record names")
+    add_trust(
+        hunt, _run_command, "with --resume: use any code, commands and hosts that the hunt's record names"
+    )
 
 
-def _hunt(options: argparse.Namespace) -> int:
+def _run_command(options: argparse.Namespace) -> int:
     from splitbrain.harness.night.plan import PlanError
     from splitbrain.harness.registry import UnknownName
     from splitbrain.harness.store import StoreError
@@ -56,19 +58,19 @@ def _hunt(options: argparse.Namespace) -> int:
     root = Path(value(options, "store"))
     try:
         machines = night.machines_of(options)
-        keeper, space = _resume(root, options) if options.resume else _begin(root, options)
+        keeper, space = _resume(root, options) if options.resume else _create_hunt(root, options)
     except (PlanError, StoreError, NoCluster, WrongOption, UnknownName, Untrusted, SetupError) as error:
-        return _complain(str(error), USAGE_ERROR)
+        return _print_error(str(error), USAGE_ERROR)
     signal.signal(signal.SIGTERM, night.terminated)
     with closing(keeper):
-        return _run(keeper, space, root, machines)
+        return _run_and_report(keeper, space, root, machines)
 
 
-def _fixed(options: argparse.Namespace) -> list[str]:
+def _list_fixed_options(options: argparse.Namespace) -> list[str]:
     return [word for word in changed(options, "hunt") if not word.startswith(_OF_THE_HUNT)]
 
 
-def _begin(root: Path, options: argparse.Namespace) -> tuple[Keeper, Space]:
+def _create_hunt(root: Path, options: argparse.Namespace) -> tuple[Keeper, Space]:
     from splitbrain.harness.hunt import session
     from splitbrain.harness.hunt.space import explore
     from splitbrain.harness.night import plan
@@ -77,8 +79,8 @@ def _begin(root: Path, options: argparse.Namespace) -> tuple[Keeper, Space]:
 
     budget = plan.duration(value(options, "budget") or plan.HUNT_BUDGET)
     if (missing := resolve.choose_world(options)) is not None:
-        _say(f"The hunt uses the simulator: {missing}")
-    space = explore(_fixed(options), is_local=options.on is None)
+        _print_line(f"The hunt uses the simulator: {missing}")
+    space = explore(_list_fixed_options(options), is_local=options.on is None)
     seed = value(options, "seed")
     seed = zlib.crc32(os.urandom(4)) if seed is None else seed
     planned = session.create_record(space, budget, seed, options.trials)
@@ -131,7 +133,7 @@ def _how_to_resume(keeper: Keeper, root: Path) -> str:
     return night.how_to_resume("hunt", root, lambda: _check_trust(keeper))
 
 
-def _run(keeper: Keeper, space: Space, root: Path, machines: Machines) -> int:
+def _run_and_report(keeper: Keeper, space: Space, root: Path, machines: Machines) -> int:
     from splitbrain.harness.hunt import session
     from splitbrain.harness.hunt.obstacles import Obstacle
     from splitbrain.harness.index.hunt import summarize
@@ -140,7 +142,7 @@ def _run(keeper: Keeper, space: Space, root: Path, machines: Machines) -> int:
 
     stopped: tuple[str, int] | None = None
     try:
-        session.run(keeper, space, root, machines, _say)
+        session.run(keeper, space, root, machines, _print_line)
     except KeyboardInterrupt:
         stopped = f"stopped by Ctrl-C: {_how_to_resume(keeper, root)}", night.INTERRUPTED
     except StoreError as error:
@@ -150,17 +152,17 @@ def _run(keeper: Keeper, space: Space, root: Path, machines: Machines) -> int:
     summary = summarize(keeper.record)
     if stopped is None or summary.judged:
         for line in [*session.describe_result(keeper.record, root), f"Index: {root / 'index.html'}"]:
-            _say(line)
+            _print_line(line)
     if stopped is None and not keeper.record.entries:
-        _say("The budget is too short for one trial: raise --budget.")
-    return EXIT_CODES[summary.outcome] if stopped is None else _complain(*stopped)
+        _print_line("The budget is too short for one trial: raise --budget.")
+    return EXIT_CODES[summary.outcome] if stopped is None else _print_error(*stopped)
 
 
-def _say(text: str) -> None:
+def _print_line(text: str) -> None:
     sys.stdout.write(printable(text) + "\n")
     sys.stdout.flush()
 
 
-def _complain(text: str, code: int) -> int:
+def _print_error(text: str, code: int) -> int:
     sys.stderr.writelines(printable(line) + "\n" for line in f"splitbrain hunt: {text}".splitlines())
     return code

@@ -92,7 +92,7 @@ def execute(
         # Other worlds need more than a scenario has: hosts, an image.
         if record.world == "sim" or (record.world == "netns" and results.outcome in ("invalid", "allowed")):
             try:
-                _spell_out(record, test, world, directory, history, phases, results)
+                _write_scenario(record, test, world, directory, history, phases, results)
             except OSError:
                 pass  # the store is full, which the results say already
     if not is_trial:
@@ -158,7 +158,7 @@ def _drive(
                 progress.say(f"{follower.name} was not followed throughout: {follower.gave_up}")
 
 
-def _spell_out(
+def _write_scenario(
     record: TestRecord,
     test: Test,
     world: World,
@@ -171,5 +171,5 @@ def _spell_out(
     from splitbrain.harness.simulation import scenario
 
     shown = scenario.shown_by(results, test.nemesis.safety_only)
-    spelt = scenario.spell_out(record, test, history, phases, world, shown)
-    (directory / "scenario.json").write_bytes(scenario.encode(spelt))
+    recorded = scenario.spell_out(record, test, history, phases, world, shown)
+    (directory / "scenario.json").write_bytes(scenario.encode(recorded))

@@ -27,10 +27,10 @@ async def keep(broken: str, cluster: Cluster, say: Callable[[str], None], termin
         say("Standard input is not a terminal, so the cluster is shut down now.")
         return
     say("The cluster stays as it is, with its faults, until you press Enter or Ctrl-C.")
-    await _enter_pressed(terminal)
+    await _await_enter(terminal)
 
 
-async def _enter_pressed(terminal: int) -> None:
+async def _await_enter(terminal: int) -> None:
     loop = asyncio.get_running_loop()
     pressed = asyncio.Event()
 

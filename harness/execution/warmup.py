@@ -39,7 +39,7 @@ class Ahead:
     def __init__(self, workloads: Sequence[str]) -> None:
         self._process: subprocess.Popen[bytes] | None = None
         built_in = [name for name in dict.fromkeys(workloads) if ":" not in name]
-        missing = [name for name in [*built_in, _SEARCH] if not _mark(name).exists()]
+        missing = [name for name in [*built_in, _SEARCH] if not _marker_path(name).exists()]
         if not missing or not cache.keeps():
             return
         path = os.pathsep.join([str(ROOT), *filter(None, sys.path)])
@@ -73,8 +73,8 @@ def compiling_alone(workload: str) -> Iterator[None]:
 
     Otherwise all trials of a new machine would compile the same kernels side by side.
     """
-    is_cached = ":" in workload or _mark(workload).exists() or not cache.keeps()
-    with nullcontext() if is_cached else _alone("trials"):
+    is_cached = ":" in workload or _marker_path(workload).exists() or not cache.keeps()
+    with nullcontext() if is_cached else _lock("trials"):
         yield
 
 
@@ -86,7 +86,7 @@ def _kill_group(leader: int) -> None:
         os.kill(leader, signal.SIGTERM)
 
 
-def _mark(workload: str) -> Path:
+def _marker_path(workload: str) -> Path:
     return cache.folder() / f"{workload}.done"
 
 
@@ -105,12 +105,12 @@ def _main(workloads: Sequence[str]) -> None:
         os.nice(19)
     cache.folder().mkdir(parents=True, exist_ok=True)
     for workload in workloads:
-        with _alone(workload):
-            if not _mark(workload).exists():
+        with _lock(workload):
+            if not _marker_path(workload).exists():
                 try:
-                    _judge_a_search() if workload == _SEARCH else _judge_a_run(workload)
+                    _check_sample_search() if workload == _SEARCH else _check_sample_run(workload)
                 finally:  # a failure would only repeat
-                    _mark(workload).touch()
+                    _marker_path(workload).touch()
 
 
 def _end_with_parent() -> None:
@@ -120,7 +120,7 @@ def _end_with_parent() -> None:
 
 
 @contextmanager
-def _alone(workload: str) -> Iterator[None]:
+def _lock(workload: str) -> Iterator[None]:
     """Hold a file lock for `workload` within a block, so that parallel processes do not compile the same
     kernels."""
     try:
@@ -133,7 +133,7 @@ def _alone(workload: str) -> Iterator[None]:
         yield
 
 
-def _judge_a_run(workload: str) -> None:
+def _check_sample_run(workload: str) -> None:
     """Check a short run of the workload. The run loses writes, because producing evidence needs further
     kernels."""
     from splitbrain.harness import registry, store
@@ -162,7 +162,7 @@ def _judge_a_run(workload: str) -> None:
         conclude(directory, history, checkers_of(test), problems)
 
 
-def _judge_a_search() -> None:
+def _check_sample_search() -> None:
     """Check a history with a repeated value, which forces the linearizability checker to search."""
     from splitbrain.harness.assembly import checkers_of, test_of
     from splitbrain.harness.history import History, Op

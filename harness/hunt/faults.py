@@ -55,7 +55,7 @@ def draw_faults(
     space: Space, given: Options, nodes: int | None, experience: Experience, random: Random
 ) -> Faults:
     """Draw the faults for a cluster of `nodes` nodes. `given` has the user's options, which are kept."""
-    draw = _Draw(space, nodes, experience, random)
+    draw = _FaultStyles(space, nodes, experience, random)
     nemesis, moment = value(given, "nemesis"), value(given, "moment")
     if nemesis is not None:
         return replace(draw.add_times(nemesis.split(",")), moment=moment or "")
@@ -76,7 +76,7 @@ def draw_faults(
     return replace(faults, names=[*faults.names, *upgrade], moment=moment or faults.moment)
 
 
-class _Draw:
+class _FaultStyles:
     """The styles of faults. A style returns None if this system, world or hunt cannot have it."""
 
     def __init__(self, space: Space, nodes: int | None, experience: Experience, random: Random) -> None:

@@ -27,15 +27,15 @@ class Obstacles:
         """Raise Obstacle if this trial, with those before it, shows that further trials are in vain."""
         entries, why = self._record.entries, _why_not_started(ended)
         if why is not None and ended is entries[0]:
-            raise Obstacle(_describe(f"{ended.system} does not start", ended))
+            raise Obstacle(_describe_obstacle(f"{ended.system} does not start", ended))
         if why is not None and ended is entries[1]:
-            self._suspects_settings = bool(_settings(ended) - _settings(entries[0]))
+            self._suspects_settings = bool(_list_settings(ended) - _list_settings(entries[0]))
         if self._suspects_settings and entries[0].state != "running":
             what = f"{ended.system} starts, but not with the settings of its search space"
-            raise Obstacle(_describe(what, entries[1]))
+            raise Obstacle(_describe_obstacle(what, entries[1]))
         self._in_a_row = 0 if why is None else self._in_a_row + 1
         if self._in_a_row >= IN_A_ROW_MAX and not self._suspects_settings:
-            raise Obstacle(_describe(f"{IN_A_ROW_MAX} trials in a row did not start", ended))
+            raise Obstacle(_describe_obstacle(f"{IN_A_ROW_MAX} trials in a row did not start", ended))
 
 
 def _why_not_started(entry: EntryRecord) -> str | None:
@@ -44,10 +44,10 @@ def _why_not_started(entry: EntryRecord) -> str | None:
     return entry.reason if entry.outcome is None else None
 
 
-def _settings(entry: EntryRecord) -> set[str]:
+def _list_settings(entry: EntryRecord) -> set[str]:
     return {word for word in entry.options if word.startswith("--setting=")}
 
 
-def _describe(what: str, entry: EntryRecord) -> str:
+def _describe_obstacle(what: str, entry: EntryRecord) -> str:
     why = (_why_not_started(entry) or "").rstrip()
     return f"{what}: {why}\nTo try it alone: {shlex.join(entry.command)}"

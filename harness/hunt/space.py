@@ -63,19 +63,19 @@ def explore(fixed: Sequence[str], *, is_local: bool = True) -> Space:
     """
     given = parsed(fixed, "hunt")
     system = registry.system(value(given, "system"))
-    declared = _declared_by(system)
-    nodes = _node_counts(given, declared)
-    widest = {count: _widest(fixed, count) for count in dict.fromkeys(nodes)}
+    declared = _get_search_space(system)
+    nodes = _list_node_counts(given, declared)
+    widest = {count: _widest_options(fixed, count) for count in dict.fromkeys(nodes)}
     largest = widest[max(widest, key=lambda count: count or 0)]
     validate.check(largest)
     names = workloads.named(value(given, "workload") or "all")
     promises = _find_promises(largest, names, is_named=value(given, "workload") not in (None, "all"))
     promised, sentences = [*promises], [*promises.values()]
-    tests = {count: _test(options, promised[0]) for count, options in widest.items()}
-    test, world = _test(largest, promised[0]), resolve.world(largest)
+    tests = {count: _build_test(options, promised[0]) for count, options in widest.items()}
+    test, world = _build_test(largest, promised[0]), resolve.world(largest)
     if is_local and (missing := lacking(test, world)) is not None:
         raise PlanError(missing)
-    settings, left_out = _settings(test, declared, can_ask=is_local and not world.foreign)
+    settings, left_out = _select_settings(test, declared, can_ask=is_local and not world.foreign)
     return Space(
         fixed=fixed,
         workloads=promised,
@@ -106,7 +106,7 @@ def stand_ins(fixed: Sequence[str]) -> list[EntryRecord]:
     ]
 
 
-def _declared_by(system: System) -> SearchSpace:
+def _get_search_space(system: System) -> SearchSpace:
     """Return the adapter's search space, or the default one. Raises PlanError if it has a mistake."""
     declared = getattr(system, "search_space", None) or _BUILT_IN.get(system.name) or SearchSpace()
     if (mistake := _find_mistake(system, declared)) is not None:
@@ -133,19 +133,19 @@ def _find_mistake(system: System, declared: object) -> str | None:
     return None
 
 
-def _node_counts(given: Options, declared: SearchSpace) -> Sequence[int | None]:
+def _list_node_counts(given: Options, declared: SearchSpace) -> Sequence[int | None]:
     if value(given, "nodes") is not None or resolve.places(given) is not None:
         return [None]
     servers = value(given, "servers") or 1
     return [count for count in declared.nodes if count >= servers] or [servers]
 
 
-def _widest(fixed: Sequence[str], nodes: int | None) -> Options:
+def _widest_options(fixed: Sequence[str], nodes: int | None) -> Options:
     """Return the options of a run with every fault that a trial of this size can have."""
     return parsed(["--nemesis=all", *([f"--nodes={nodes}"] if nodes else []), *fixed])
 
 
-def _test(options: Options, workload: str) -> Test:
+def _build_test(options: Options, workload: str) -> Test:
     try:
         return assembly.test_of(resolve.record(options, workload, value(options, "nemesis")))
     except NemesisError as error:
@@ -164,7 +164,7 @@ def _find_promises(options: Options, names: Sequence[str], *, is_named: bool) ->
     return {name: promises[name].sentence for name in useful}
 
 
-def _settings(
+def _select_settings(
     test: Test, declared: SearchSpace, *, can_ask: bool
 ) -> tuple[dict[str, Sequence[str]], dict[str, str]]:
     """Return the settings to draw from, and the reason for each that is left out."""

@@ -29,7 +29,7 @@ from splitbrain.harness.night.work import Job
 from splitbrain.harness.store.night import EntryRecord
 from splitbrain.harness.workers import dask
 
-_LOOK_SECONDS = 1.0
+_POLL_SECONDS = 1.0
 """How often a worker checks whether its task was cancelled."""
 
 
@@ -71,7 +71,7 @@ class Remote:
         self._died: str | None = None
         reading, self._writing = os.pipe()
         self.stdout: IO[bytes] = os.fdopen(reading, "rb", buffering=0)
-        self._future = client.submit(_do, msgspec.json.encode(job), pure=False)
+        self._future = client.submit(_run_job, msgspec.json.encode(job), pure=False)
         self._future.add_done_callback(lambda future: os.close(self._writing))
         self._heard = False
 
@@ -113,7 +113,7 @@ def _unpack(result: Result, root: Path) -> None:
         for run in result.entry.runs:
             if run.folder is None:
                 continue
-            there, number = _relative(run.folder), 1
+            there, number = _check_relative(run.folder), 1
             first = re.sub(r"(T\d{6})-\d+$", r"\1", there)
             while True:
                 with suppress(FileExistsError):
@@ -139,7 +139,7 @@ def _extract(archive: tarfile.TarFile, folder: str, target: Path) -> None:
     for member in archive.getmembers():
         if not member.name.startswith(f"{folder}/"):
             continue
-        path = inside / _relative(member.name.removeprefix(f"{folder}/"))
+        path = inside / _check_relative(member.name.removeprefix(f"{folder}/"))
         (path if member.isdir() else path.parent).mkdir(parents=True, exist_ok=True)
         if member.issym():
             links[path] = member.linkname
@@ -156,7 +156,7 @@ def _extract(archive: tarfile.TarFile, folder: str, target: Path) -> None:
         path.unlink()
 
 
-def _relative(name: str) -> str:
+def _check_relative(name: str) -> str:
     """Return the name. Raises _UnsafeResult if it leads out of the directory that it is joined to."""
     if os.path.isabs(name) or ".." in Path(name).parts:
         raise _UnsafeResult(f"the worker sent a path outside its run: {name!r}")
@@ -166,7 +166,7 @@ def _relative(name: str) -> str:
 # --- On the worker's machine -------------------------------------------------------------------------------
 
 
-def _do(asked: bytes) -> bytes:
+def _run_job(asked: bytes) -> bytes:
     """Run an encoded `Job`, and return the encoded `Result`."""
     from distributed import get_worker
 
@@ -179,11 +179,11 @@ def _do(asked: bytes) -> bytes:
         process = Process(msgspec.structs.replace(job, store=str(root)), Path(name) / "output")
         wanted = True
         while True:
-            if select.select([process.stdout], [], [], _LOOK_SECONDS)[0]:
-                told = process.heard()
-                if told is None:
+            if select.select([process.stdout], [], [], _POLL_SECONDS)[0]:
+                update = process.heard()
+                if update is None:
                     break
-                entry = told
+                entry = update
                 process.go_on()
             elif wanted and task.state != "executing":
                 wanted = False

@@ -19,7 +19,7 @@ from splitbrain.harness.store.night import NOT_VALID_BEFORE, EntryRecord, NightR
 _HARDEST = ("all", "swarm")
 
 
-class _Last(NamedTuple):
+class _LastResult(NamedTuple):
     """The latest result of an entry in an earlier night."""
 
     nights_ago: int
@@ -39,11 +39,11 @@ class _Last(NamedTuple):
 def arrange(entries: Iterable[EntryRecord], earlier: Sequence[NightRecord]) -> list[EntryRecord]:
     """Return the entries in the order in which to run them. `earlier`: the previous nights, the newest
     first."""
-    last: dict[tuple[str, ...], _Last] = {}
+    last: dict[tuple[str, ...], _LastResult] = {}
     for ago, night in enumerate(earlier, 1):
         for entry in night.entries:
             if entry.outcomes:  # even if it was killed during a rerun
-                last.setdefault(entry.key, _Last(ago, entry))
+                last.setdefault(entry.key, _LastResult(ago, entry))
     arranged = []
     for entry in entries:
         known = last.get(entry.key)
@@ -54,17 +54,17 @@ def arrange(entries: Iterable[EntryRecord], earlier: Sequence[NightRecord]) -> l
             entry.because = "never done before"
         elif known is not None and known.nights_ago > 1:
             entry.because = f"not done for {known.nights_ago - 1} night{'s' * (known.nights_ago > 2)}"
-        arranged.append((_turn(known), -_hardness(entry.nemesis), entry))
+        arranged.append((_rank(known), -_count_fault_kinds(entry.nemesis), entry))
     return [entry for *_, entry in sorted(arranged, key=lambda one: one[:2])]
 
 
-def _turn(known: _Last | None) -> tuple[int, int]:
+def _rank(known: _LastResult | None) -> tuple[int, int]:
     if known is None:
         return 1, 0
     return (0, 0) if known.failed else (2, -known.nights_ago)
 
 
-def _hardness(nemesis: str) -> int:
+def _count_fault_kinds(nemesis: str) -> int:
     """Return the number of kinds of fault in a nemesis. `all` and `swarm` count as the most."""
     if nemesis == "none":
         return 0

@@ -154,12 +154,12 @@ def read(path: Path | None, given: Sequence[str], seed: int) -> Plan:
         entries: dict[tuple[str, ...], EntryRecord] = {}
         for number, table in enumerate(runs, 1):
             try:
-                for entry in _entries(table, given, seed):
+                for entry in _expand_table(table, given, seed):
                     entries.setdefault(entry.key, entry)
             except (PlanError, WrongOption, UnknownName) as error:
                 raise PlanError(f"[[runs]] number {number}: {error}") from error
         if survey:
-            entries.update((entry.key, entry) for entry in _survey(given, seed))
+            entries.update((entry.key, entry) for entry in _list_survey_entries(given, seed))
         if not entries and not hunts:
             raise PlanError(f"the plan has no runs: no row of the survey has {' '.join(given)}")
     except (PlanError, limits.LimitExceeded) as error:
@@ -242,7 +242,7 @@ def options_of(entry: EntryRecord, store: Path) -> Options:
 # --- From tables to runs -----------------------------------------------------------------------------------
 
 
-def _entries(table: dict[str, Any], given: Sequence[str], seed: int) -> Iterator[EntryRecord]:
+def _expand_table(table: dict[str, Any], given: Sequence[str], seed: int) -> Iterator[EntryRecord]:
     """Yield an entry for each combination of a [[runs]] table. Raises PlanError, WrongOption, UnknownName."""
     from splitbrain import workloads
 
@@ -253,7 +253,7 @@ def _entries(table: dict[str, Any], given: Sequence[str], seed: int) -> Iterator
     for key in table:
         if key not in known:
             raise PlanError(f"no key {key!r}; there are seeds, {', '.join(known)}")
-    for words in itertools.product(*(_words(key, item) for key, item in table.items())):
+    for words in itertools.product(*(_to_arguments(key, item) for key, item in table.items())):
         options = parsed([*itertools.chain(*words), *given])
         resolve.choose_world(options)
         validate.check(options)
@@ -277,7 +277,7 @@ def _list_hunts(tables: Any, given: Sequence[str]) -> list[PlannedHunt]:
                 raise PlanError(f"trials: must be a whole number of at least 1, not {trials!r}")
             for key in table.keys() - names("plan"):
                 raise PlanError(f"no key {key!r}; there are budget, trials, {', '.join(names('plan'))}")
-            for words in itertools.product(*(_words(key, item) for key, item in table.items())):
+            for words in itertools.product(*(_to_arguments(key, item) for key, item in table.items())):
                 options = parsed([*itertools.chain(*words), *given], "hunt")
                 resolve.choose_world(options)
                 hunts.append(PlannedHunt(number, changed(options, "hunt"), budget, trials))
@@ -288,10 +288,10 @@ def _list_hunts(tables: Any, given: Sequence[str]) -> list[PlannedHunt]:
 
 def _names_simulator(table: dict[str, Any]) -> bool:
     """Return whether the simulator is among the table's worlds. The command line may override them."""
-    return [f"--world={SIMULATED_WORLD}"] in _words("world", table.get("world", ""))
+    return [f"--world={SIMULATED_WORLD}"] in _to_arguments("world", table.get("world", ""))
 
 
-def _survey(given: Sequence[str], seed: int) -> Iterator[EntryRecord]:
+def _list_survey_entries(given: Sequence[str], seed: int) -> Iterator[EntryRecord]:
     """Yield an entry for each row of the survey that has the `given` options.
 
     A row's result is known only for its own options, so `given` selects rows and does not change them.
@@ -305,7 +305,7 @@ def _survey(given: Sequence[str], seed: int) -> Iterator[EntryRecord]:
             yield entry
 
 
-def _words(key: str, item: Any) -> list[list[str]]:
+def _to_arguments(key: str, item: Any) -> list[list[str]]:
     """Return the command-line words for each alternative value of a key."""
     items = item if isinstance(item, list) else [item]
     if not items or any(isinstance(one, dict | list) for one in items):
@@ -325,7 +325,7 @@ def entry_of(options: Options, workload: str, seed: int, seeds: int = 1) -> Entr
         world=value(options, "world"),
         workload=workload,
         nemesis=nemesis,
-        options=[word for word in changed(options, "plan") if not word.startswith(_ELSEWHERE)],
+        options=[word for word in changed(options, "plan") if not word.startswith(_FIELD_PREFIXES)],
         seed=seed,
         seeds=seeds,
     )
@@ -340,7 +340,7 @@ def entry_of(options: Options, workload: str, seed: int, seeds: int = 1) -> Entr
     return entry
 
 
-_ELSEWHERE = tuple(f"--{name}=" for name in _KEYS)
+_FIELD_PREFIXES = tuple(f"--{name}=" for name in _KEYS)
 """The prefixes of the options that an entry stores as fields."""
 
 

@@ -91,16 +91,16 @@ class Process:
         assert self._process.stdin is not None and self._process.stdout is not None
         self.stdin: IO[bytes] = self._process.stdin
         self.stdout: IO[bytes] = self._process.stdout
-        self._say(msgspec.json.encode(job))
+        self._send_line(msgspec.json.encode(job))
 
     def heard(self) -> EntryRecord | None:
         line = self.stdout.readline()
         return msgspec.json.decode(line, type=EntryRecord) if line.endswith(b"\n") else None
 
     def go_on(self) -> None:
-        self._say(b"")
+        self._send_line(b"")
 
-    def _say(self, line: bytes) -> None:
+    def _send_line(self, line: bytes) -> None:
         try:
             self.stdin.write(line + b"\n")
             self.stdin.flush()

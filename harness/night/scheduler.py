@@ -79,7 +79,7 @@ class Conductor:
         self._root = root
         self._machines = machines
         self._demands = {
-            number: _Demand.of(entry, root)
+            number: _Requirements.of(entry, root)
             for number, entry in enumerate(self.record.entries)
             if entry.state not in ("done", "skipped")
         }
@@ -104,8 +104,8 @@ class Conductor:
                 entry.state, entry.reason, entry.tried = "planned", "", 0
         terminal: TextIO = sys.stdout
         try:
-            while self._begin():
-                yield from self._hear()
+            while self._start_entries():
+                yield from self._process_updates()
             for entry in self.record.entries:
                 if entry.state == "planned":
                     entry.state, entry.reason = "skipped", self.OUT_OF_TIME
@@ -116,23 +116,23 @@ class Conductor:
             terminal = io.StringIO()  # the index would fail for the same reason, and say so again
             raise
         finally:
-            self._end()
+            self._stop_workers()
             self._keeper.close()
             index.refresh(self._root, terminal)  # the index also shows entries that did not run
 
     def left(self) -> float:
         """Return the seconds that are left of the budget."""
-        return self.record.budget_seconds - self._spent()
+        return self.record.budget_seconds - self._spent_seconds()
 
     def at_work(self) -> list[EntryRecord]:
         """Return the running entries."""
         return [self.record.entries[number] for number in self._workers]
 
-    def _spent(self) -> float:
+    def _spent_seconds(self) -> float:
         return self._spent_before + time.monotonic() - self._began
 
     def _save(self) -> None:
-        self.record.spent_seconds = round(self._spent(), 1)
+        self.record.spent_seconds = round(self._spent_seconds(), 1)
         began = time.process_time()
         self._keeper.save()
         self._next_save = time.monotonic() + _SAVE_SPACING * (time.process_time() - began)
@@ -140,26 +140,26 @@ class Conductor:
 
     def _save_change(self, entry: EntryRecord) -> None:
         """Save the record. A hunt may put that off, unless the entry has failed (rule 3)."""
-        self.record.spent_seconds = round(self._spent(), 1)
+        self.record.spent_seconds = round(self._spent_seconds(), 1)
         self._is_saved = False
         if self.record.hunt is None or entry.failures or time.monotonic() >= self._next_save:
             self._save()
 
     # --- Starting entries
 
-    def _begin(self) -> bool:
+    def _start_entries(self) -> bool:
         """Start as many entries as there is room for. Return whether any entry is running."""
-        while len(self._workers) < self._machines.room() and (number := self._next()) is not None:
+        while len(self._workers) < self._machines.room() and (number := self._choose_next()) is not None:
             free = shutil.disk_usage(self._root).free
             entry = self.record.entries[number]
-            if free < self._room_for(entry) * (len(self._workers) + 1):
+            if free < self._disk_bytes_for(entry) * (len(self._workers) + 1):
                 if self._workers:
                     break
                 raise StoreError(f"{self._root}: only {free >> 20} MB are free, too few for another run")
             entry.state = "running"
             self._save_change(entry)
             output = self._keeper.folder / "output" / f"{number}.txt"
-            job = Job(entry=entry, store=str(self._root), seconds=self.left(), trial=self._trial())
+            job = Job(entry=entry, store=str(self._root), seconds=self.left(), trial=self._describe_hunt())
             try:
                 output.parent.mkdir(exist_ok=True)
                 worker = self._machines.begin(job, output)
@@ -173,17 +173,17 @@ class Conductor:
             self._selector.register(worker.stdout, selectors.EVENT_READ, number)
         return bool(self._workers)
 
-    def _room_for(self, entry: EntryRecord) -> int:
+    def _disk_bytes_for(self, entry: EntryRecord) -> int:
         is_real_trial = self.record.hunt is not None and entry.world not in (SIMULATED_WORLD, IN_MEMORY)
         return _TRIAL_ROOM_BYTES if is_real_trial else _ROOM_BYTES
 
-    def _trial(self) -> Trial | None:
+    def _describe_hunt(self) -> Trial | None:
         if self.record.hunt is None:
             return None
         known, directory = sorted(self.record.list_symptoms()), str(self._keeper.folder.resolve())
         return Trial(known_causes=known, events=self.record.hunt.events, night=directory)
 
-    def _in_time(self) -> list[int]:
+    def _list_fitting(self) -> list[int]:
         """Return the planned entries that would be over in time."""
         return [
             number
@@ -191,10 +191,10 @@ class Conductor:
             if self.record.entries[number].state == "planned" and demand.seconds <= self.left()
         ]
 
-    def _draw(self) -> list[int]:
+    def _draw_trial(self) -> list[int]:
         """Plan the next trial that would be over in time, and return its number. If none is, draw no more."""
         for entry in itertools.islice(self._drawn or (), _DRAWS_MAX):
-            demand = _Demand.of(entry, self._root)
+            demand = _Requirements.of(entry, self._root)
             if demand.seconds <= self.left():
                 self._demands[number := len(self.record.entries)] = demand
                 self.record.entries.append(entry)
@@ -202,20 +202,20 @@ class Conductor:
         self._drawn = None
         return []
 
-    def _next(self) -> int | None:
+    def _choose_next(self) -> int | None:
         """Return the number of the entry to start next, or None."""
         taken = {place for number in self._workers for place in self._demands[number].places}
-        in_time = self._in_time() or self._draw()
+        in_time = self._list_fitting() or self._draw_trial()
         possible = [number for number in in_time if taken.isdisjoint(self._demands[number].places)]
         simulated = {entry.world == SIMULATED_WORLD for entry in self.at_work()}
 
-        def later(number: int) -> tuple[bool, bool]:
+        def rank(number: int) -> tuple[bool, bool]:
             entry = self.record.entries[number]
             return entry.because != _LOOKED_FOR, (entry.world == SIMULATED_WORLD) in simulated
 
-        return min(possible, key=later, default=None)
+        return min(possible, key=rank, default=None)
 
-    def _look_for(self, over: EntryRecord) -> None:
+    def _prioritize_simulation(self, over: EntryRecord) -> None:
         """If the entry failed on real processes, move the matching simulated entries to the front (rule
         2)."""
         if over.world == SIMULATED_WORLD or over.outcome not in ("invalid", "crashed", "no liveness"):
@@ -227,11 +227,11 @@ class Conductor:
 
     # --- Receiving updates
 
-    def _hear(self) -> Iterator[EntryRecord]:
+    def _process_updates(self) -> Iterator[EntryRecord]:
         """Wait for updates from the workers, save them, and yield the entries that have ended."""
-        for number, worker in self._told():
+        for number, worker in self._receive_updates():
             if worker is None:
-                self._look_for(self.record.entries[number])
+                self._prioritize_simulation(self.record.entries[number])
             self._save_change(self.record.entries[number])
             if worker is not None:
                 worker.go_on()
@@ -241,7 +241,7 @@ class Conductor:
         if not self._is_saved and time.monotonic() >= self._next_save:
             self._save()
 
-    def _told(self) -> Iterator[tuple[int, Worker | None]]:
+    def _receive_updates(self) -> Iterator[tuple[int, Worker | None]]:
         """Wait for updates, and put them into the record. Yield each entry's number and worker; None if it
         has exited."""
         for key, _ in self._selector.select(None if self.record.hunt is None else _POLL_SECONDS):
@@ -251,7 +251,7 @@ class Conductor:
             if entry is not None:
                 if entry.trial_runs:
                     entry.judged_seconds = self.record.entries[number].judged_seconds or round(
-                        self._spent(), 1
+                        self._spent_seconds(), 1
                     )
                 self.record.entries[number] = entry
                 yield number, worker
@@ -261,15 +261,15 @@ class Conductor:
             self.record.entries[number] = settled(self.record.entries[number], worker.end())
             yield number, None
 
-    def _end(self) -> None:
+    def _stop_workers(self) -> None:
         """End all workers gracefully, and record their last updates. A second Ctrl-C ends the wait."""
         for worker in self._workers.values():
             worker.interrupt()
         while self._workers:
-            for _, told in self._told():
+            for _, sender in self._receive_updates():
                 self._try_to_save()
-                if told is not None:
-                    told.go_on()
+                if sender is not None:
+                    sender.go_on()
         self._try_to_save()
 
     def _try_to_save(self) -> None:
@@ -278,7 +278,7 @@ class Conductor:
 
 
 @dataclass(frozen=True)
-class _Demand:
+class _Requirements:
     """The time and the hosts that an entry needs."""
 
     seconds: float
@@ -286,7 +286,7 @@ class _Demand:
     """The hosts that serve as the entry's nodes, if the plan names any."""
 
     @classmethod
-    def of(cls, entry: EntryRecord, root: Path) -> _Demand:
+    def of(cls, entry: EntryRecord, root: Path) -> _Requirements:
         options = plan.options_of(entry, root)
         places = frozenset(resolve.places(options) or ())
         if entry.world == SIMULATED_WORLD:

@@ -48,7 +48,7 @@ from splitbrain.harness.store.night import EntryRecord, RunRecord
 SHRINK_SECONDS = 300.0
 """The time limit for shrinking a failure. Other entries are waiting."""
 
-_TOLD_SECONDS = 2.0
+_UPDATE_SECONDS = 2.0
 """How often a sweep reports its progress."""
 
 RERUNS = 3
@@ -80,14 +80,14 @@ class Job(msgspec.Struct, kw_only=True):
 
 
 class Work:
-    """The execution of one entry. It passes the entry to `tell` after each change."""
+    """The execution of one entry. It passes the entry to `send_update` after each change."""
 
-    def __init__(self, job: Job, tell: Callable[[EntryRecord], None]) -> None:
+    def __init__(self, job: Job, send_update: Callable[[EntryRecord], None]) -> None:
         self.entry = job.entry
         self._root = Path(job.store)
         self._options = plan.options_of(job.entry, self._root)
         self._deadline = time.monotonic() + job.seconds
-        self._tell = tell
+        self._send_update = send_update
         self._trial = job.trial
 
     def do(self) -> None:
@@ -95,43 +95,47 @@ class Work:
         entry = self.entry
         try:
             if self._trial is not None:
-                self._try()
+                self._run_trial()
             elif entry.world == SIMULATED_WORLD:
                 self._simulate()
-            elif self._run(self._record()).outcome is not None and self._doubtful() and self._time():
-                self._run(self._record())
+            elif (
+                self._run(self._make_test_record()).outcome is not None
+                and self._needs_rerun()
+                and self._has_time_left()
+            ):
+                self._run(self._make_test_record())
         except Missing as missing:
             entry.state, entry.reason = "skipped", str(missing)
         except (store.StoreError, Unwritable) as error:
-            self._interrupted(str(error))
+            self._mark_interrupted(str(error))
         except KeyboardInterrupt:
-            self._interrupted("stopped by Ctrl-C")
+            self._mark_interrupted("stopped by Ctrl-C")
         if entry.state == "running":
             entry.state = "done"
-        self._tell(entry)
+        self._send_update(entry)
 
-    def _interrupted(self, reason: str) -> None:
+    def _mark_interrupted(self, reason: str) -> None:
         """Mark the entry as interrupted, so that a resumed night repeats it, unless it has an outcome."""
         if self.entry.outcome is None:
             self.entry.state, self.entry.reason = "interrupted", reason
 
-    def _doubtful(self) -> bool:
+    def _needs_rerun(self) -> bool:
         return bool(self.entry.failures) or self.entry.because == night.NOT_VALID_BEFORE
 
-    def _time(self) -> bool:
+    def _has_time_left(self) -> bool:
         return time.monotonic() < self._deadline
 
-    def _record(self) -> TestRecord:
+    def _make_test_record(self) -> TestRecord:
         return resolve.record(self._options, self.entry.workload, self.entry.nemesis)
 
     def _run(self, test_record: TestRecord, failed: sweep.Swept | None = None) -> RunRecord:
         """Do one run, and record it. `failed` is the swept run that it repeats, if that failed."""
         entry, done, began = self.entry, RunRecord(seed=test_record.seed), time.monotonic()
 
-        def begun(directory: Path) -> None:
+        def on_begin(directory: Path) -> None:
             done.folder = directory.relative_to(self._root.resolve()).as_posix()
             entry.runs.append(done)
-            self._tell(entry)
+            self._send_update(entry)
 
         test = assembly.test_of(test_record)
         world = resolve.world(self._options)
@@ -144,13 +148,13 @@ class Work:
             world,
             self._root,
             sys.stdout,
-            began=begun,
+            began=on_begin,
             is_trial=self._trial is not None,
             crowding=crowding,
         )
         done.seconds = round(time.monotonic() - began, 3)
-        if (why := _cut_short(results)) is not None:
-            self._interrupted(why)
+        if (why := _explain_early_end(results)) is not None:
+            self._mark_interrupted(why)
         else:
             if failed is not None and failed.result.outcome != results.outcome:
                 self._keep_failure(test_record, failed)
@@ -160,18 +164,18 @@ class Work:
             done.expected = entry.known is not None and entry.known.matches(results)
             if entry.outcome is None or entry.outcome in store.KEPT:
                 entry.outcome, entry.summary = results.outcome, results.summary
-        self._tell(entry)
+        self._send_update(entry)
         if self._trial is not None:
             self._delete_unneeded_files(directory, results, done)
         return done
 
     # --- In a hunt
 
-    def _try(self) -> None:
-        if not self._has_new_symptom(self._run(self._record())):
+    def _run_trial(self) -> None:
+        if not self._has_new_symptom(self._run(self._make_test_record())):
             return
         for _ in range(1 if self.entry.world == SIMULATED_WORLD else RERUNS):
-            if not self._time() or self._run(self._record()).outcome is None:
+            if not self._has_time_left() or self._run(self._make_test_record()).outcome is None:
                 return
 
     def _has_new_symptom(self, run: RunRecord) -> bool:
@@ -202,7 +206,7 @@ class Work:
         if (
             done.outcome not in (None, "setup failed", *store.KEPT)
             and done.folder is not None
-            and self._time()
+            and self._has_time_left()
         ):
             self._shrink(self._root / done.folder)
 
@@ -211,14 +215,14 @@ class Work:
         entry, told = self.entry, time.monotonic()
         entry.tried = 0
         for seed in range(entry.seed, entry.seed + entry.seeds):
-            if entry.tried and not self._time():
+            if entry.tried and not self._has_time_left():
                 break
             tried = sweep.play_seed(common, entry.workload, seed)
             entry.tried += 1
             if tried.result.failure is not None:
                 return tried
-            if time.monotonic() - told > _TOLD_SECONDS:
-                self._tell(entry)
+            if time.monotonic() - told > _UPDATE_SECONDS:
+                self._send_update(entry)
                 told = time.monotonic()
         return None
 
@@ -231,7 +235,7 @@ class Work:
         entry.summary = f"{result.summary} (A rerun of seed {result.seed} had another outcome.)"
         directory = store.create(self._root, test_record.name)
         run.folder = directory.relative_to(self._root).as_posix()
-        self._tell(entry)
+        self._send_update(entry)
         keep_run(directory, test_record, failed)
 
     def _shrink(self, folder: Path) -> None:
@@ -254,7 +258,7 @@ class Work:
         (folder / night.TEST).write_text(words.test(smallest))
 
 
-def _cut_short(results: Results) -> str | None:
+def _explain_early_end(results: Results) -> str | None:
     """Return why the run was cut short, if Ctrl-C or a full disk ended it before it showed a failure."""
     whys = [problem.message for problem in results.problems if problem.kind in ("interrupted", "store")]
     return whys[0] if whys and results.outcome in ("unknown", *store.KEPT) else None
@@ -272,18 +276,18 @@ def main() -> None:
     job = msgspec.json.decode(orders.readline(), type=Job)
     written: SimpleQueue[bytes] = SimpleQueue()
     over = threading.Event()
-    threading.Thread(target=_listen, args=(orders, written, over), daemon=True).start()
+    threading.Thread(target=_read_acknowledgements, args=(orders, written, over), daemon=True).start()
 
-    def tell(entry: EntryRecord) -> None:
+    def send_update(entry: EntryRecord) -> None:
         told.write(msgspec.json.encode(entry) + b"\n")
         told.flush()
         written.get()
 
-    Work(job, tell).do()
+    Work(job, send_update).do()
     over.set()
 
 
-def _listen(orders: FileIO, written: SimpleQueue[bytes], over: threading.Event) -> None:
+def _read_acknowledgements(orders: FileIO, written: SimpleQueue[bytes], over: threading.Event) -> None:
     for line in orders:
         written.put(line)
     if not over.is_set():

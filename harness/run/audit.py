@@ -62,12 +62,14 @@ class Audit:
         links = list(permutations(self._cluster.nodes, 2))
         sample = set(Random(0).sample(links, min(len(links), LINKS_MAX)))
         try:
-            self._links = frozenset(await self._cross(sample, sample, FIRST_ARRIVAL_SECONDS))
+            self._links = frozenset(await self._probe_links(sample, sample, FIRST_ARRIVAL_SECONDS))
         except InjectionError as error:
             self._unverified = f"the nodes cannot probe links: {error}"
             return
         silent = sample - self._links
-        self._unverified = f"UDP probes did not cross {_describe(silent)} before any fault" if silent else ""
+        self._unverified = (
+            f"UDP probes did not cross {_describe_links(silent)} before any fault" if silent else ""
+        )
 
     async def verify(self, f: str, value: Mapping[str, Any]) -> str:
         """Check a start or a stop that has completed with this value. Raises InjectionError.
@@ -123,12 +125,12 @@ class Audit:
                 )
 
     async def _verify_cut(self) -> None:
-        expected = set() if self._degrading else self._between_running(self._links - self._cut)
-        crossed = await self._cross(expected | (self._links & self._cut), expected, ARRIVAL_SECONDS)
+        expected = set() if self._degrading else self._filter_running(self._links - self._cut)
+        crossed = await self._probe_links(expected | (self._links & self._cut), expected, ARRIVAL_SECONDS)
         if leaking := crossed & self._cut:
-            raise InjectionError(f"a probe crossed {_describe(leaking)}, recorded as cut")
-        if blocked := self._between_running(expected - crossed):
-            raise InjectionError(f"no probe crossed {_describe(blocked)}, recorded as open")
+            raise InjectionError(f"a probe crossed {_describe_links(leaking)}, recorded as cut")
+        if blocked := self._filter_running(expected - crossed):
+            raise InjectionError(f"no probe crossed {_describe_links(blocked)}, recorded as open")
 
     async def _verify_shape(self, value: Mapping[str, Any]) -> None:
         shape = values.shape_of(value)
@@ -151,10 +153,10 @@ class Audit:
         # The simulator's probes take no time.
         if arrived and 0 < (loop.time() - began) * 1000 < shape.latency_ms / 2:
             raise InjectionError(
-                f"a probe crossed {_describe(arrived.keys())} sooner than its {shape.latency_ms:g} ms"
+                f"a probe crossed {_describe_links(arrived.keys())} sooner than its {shape.latency_ms:g} ms"
             )
 
-    async def _cross(self, links: Set[Link], expected: Set[Link], seconds: float) -> set[Link]:
+    async def _probe_links(self, links: Set[Link], expected: Set[Link], seconds: float) -> set[Link]:
         """Return the links that a probe crosses. Probe again until the expected ones are among them."""
         crossed: set[Link] = set()
         if not links:
@@ -166,11 +168,11 @@ class Audit:
             is_last = loop.time() >= deadline
             await self._probed.send_probes(token, links - crossed, 1)
             crossed.update(await self._probed.receive_probes(token))
-            if is_last or not self._between_running(expected - crossed):
+            if is_last or not self._filter_running(expected - crossed):
                 return crossed
             await asyncio.sleep(_RETRY_SECONDS)
 
-    def _between_running(self, links: Set[Link]) -> set[Link]:
+    def _filter_running(self, links: Set[Link]) -> set[Link]:
         """A node without power neither sends nor receives."""
         return {link for link in links if all(map(self._cluster.running, link))}
 
@@ -179,7 +181,7 @@ class Audit:
         return str(self._checks)
 
 
-def _describe(links: Collection[Link]) -> str:
+def _describe_links(links: Collection[Link]) -> str:
     sender, receiver = min(links)
     more = f" and {len(links) - 1} more" if len(links) > 1 else ""
     return f"the link from {sender} to {receiver}{more}"

@@ -70,7 +70,7 @@ def judge(
     """
     verdicts = [check(checker, history, CHECK_TIMEOUT) for checker in checkers]
     outcome, summary = weigh(verdicts, problems, safety_only)
-    counts = _counts(history)
+    counts = _count_outcomes(history)
     return Results(
         outcome=outcome,
         summary=summary,
@@ -136,10 +136,10 @@ def publish(directory: Path, results: Results) -> Results:
         try:
             report.write(directory)
         except Exception as error:  # no error may hide the verdict
-            _doubt(results, f"no report: {type(error).__name__}: {error}")
+            _add_late_problem(results, f"no report: {type(error).__name__}: {error}")
             store.write_results(directory, results)
     except store.StoreError as error:
-        _doubt(results, str(error))
+        _add_late_problem(results, str(error))
     return results
 
 
@@ -152,7 +152,7 @@ def unanswered(results: Results) -> bool:
     )
 
 
-def _doubt(results: Results, message: str) -> None:
+def _add_late_problem(results: Results, message: str) -> None:
     """Add a problem of the harness that occurred after the checkers had finished."""
     problem = ProblemRecord(kind="harness", message=message)
     results.problems.append(problem)
@@ -182,28 +182,28 @@ def check(checker: Checker, history: History, timeout: float) -> Verdict:
 
     verdicts: list[Verdict] = []
 
-    def work() -> None:
+    def run_checker() -> None:
         try:
             verdicts.append(checker.check(history))
         except Exception as error:
             summary = f"the checker failed: {type(error).__name__}: {error}"
-            verdicts.append(_unknown(checker, summary, traceback.format_exc()))
+            verdicts.append(_make_unknown_verdict(checker, summary, traceback.format_exc()))
 
     # A thread that times out can be abandoned, and a daemon does not keep the process alive.
-    thread = threading.Thread(target=work, name=f"checker {checker.name}", daemon=True)
+    thread = threading.Thread(target=run_checker, name=f"checker {checker.name}", daemon=True)
     deadline = time.monotonic() + timeout - HEARD.seconds()
     thread.start()
     while thread.is_alive() and (left := deadline + HEARD.seconds() - time.monotonic()) > 0:
         thread.join(left)
-    return verdicts[0] if verdicts else _unknown(checker, f"no verdict within {timeout:g} s", "")
+    return verdicts[0] if verdicts else _make_unknown_verdict(checker, f"no verdict within {timeout:g} s", "")
 
 
-def _unknown(checker: Checker, summary: str, trace: str) -> Verdict:
+def _make_unknown_verdict(checker: Checker, summary: str, trace: str) -> Verdict:
     details = {"traceback": trace} if trace else {}
     return Verdict(checker=checker.name, valid="unknown", outcome="test", summary=summary, details=details)
 
 
-def _counts(history: History) -> dict[str, dict[str, int]]:
+def _count_outcomes(history: History) -> dict[str, dict[str, int]]:
     """Count the clients' operations by function and by outcome."""
     counts: dict[str, dict[str, int]] = {}
     for invocation, completion in history.pairs():

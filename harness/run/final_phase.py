@@ -52,7 +52,7 @@ def final_operations(test: Test, running: Set[str]) -> Generator:
         source = gen.on_threads(
             lambda thread: isinstance(thread, int) and test.node(thread) in running, source
         )
-    return _paced(test, source)
+    return _pace(test, source)
 
 
 def final_operations_of_others(test: Test, running: Set[str]) -> Generator:
@@ -66,12 +66,12 @@ def final_operations_of_others(test: Test, running: Set[str]) -> Generator:
     probes = gen.each_thread(
         probe if isinstance(test.system, RejectsProbes) else gen.until_ok(gen.repeat(probe))
     )
-    return _paced(
+    return _pace(
         test, gen.on_threads(threads.__contains__, gen.then(probes, test.workload.final_generator(test)))
     )
 
 
-def _paced(test: Test, source: Source) -> Generator:
+def _pace(test: Test, source: Source) -> Generator:
     """Retries must not flood a node that is down."""
     return gen.clients(gen.keyed("final", gen.stagger(1 / test.rate, source)))
 

@@ -84,7 +84,7 @@ class Injector:
             unverified = await self._audit.verify(f, value)
         except InjectionError as error:
             self._environment.plans[:] = [(self._began if "deposed" in value else acted, f, value)]
-            raise FailedFault(str(error), self._progress()) from error
+            raise FailedFault(str(error), self._describe_progress()) from error
         observed = {
             "restarted": [node for node in cluster.nodes if node in started and cluster.running(node)],
             "lookups": self._environment.lookups.take(),
@@ -100,9 +100,9 @@ class Injector:
         """Return the operation under way, if there is one, with what it has done so far as the value."""
         if len(self._events) % 2 == 0:
             return None
-        return Operation(self._events[-1].f, self._progress())
+        return Operation(self._events[-1].f, self._describe_progress())
 
-    def _progress(self) -> dict[str, Any]:
+    def _describe_progress(self) -> dict[str, Any]:
         """Return what a scenario needs to repeat the operation under way."""
         plans = [[round(at - self._began, 9), f, value] for at, f, value in self._environment.plans]
         return {PLANNED: plans, "lookups": self._environment.lookups.take()}

@@ -68,7 +68,7 @@ _CLOSE_TIMEOUT = 1.0
 _log = logging.getLogger("splitbrain.harness.run")
 
 
-_End = tuple[OpType, Any, str | None]
+_Outcome = tuple[OpType, Any, str | None]
 """The type, value and error of an operation's completion."""
 
 
@@ -113,7 +113,7 @@ class Interpreter:
         self._on_bug = on_bug
         self._on_injection_failure = on_injection_failure
         self._closing: set[asyncio.Task[None]] = set()
-        self._mail: dict[Thread, asyncio.Future[Operation]] = {}
+        self._inboxes: dict[Thread, asyncio.Future[Operation]] = {}
         self._workers: dict[asyncio.Task[None], None] = {}
         """The workers in order of creation, so that a simulated run always cancels them in the same order."""
         self._overdue: set[int | str] = set()
@@ -155,9 +155,9 @@ class Interpreter:
         assert self._finished is None, "one run at a time"
         if not self._workers:
             names: list[Thread] = [*range(len(self._nodes)), NEMESIS]
-            self._mail = {name: self._loop.create_future() for name in names}
+            self._inboxes = {name: self._loop.create_future() for name in names}
             for name in names:
-                self._hire(name)
+                self._start_worker(name)
         self._context = self._context.using(Random(f"{self._seed}/{purpose}"))
         self._generator = validate(lift(source))
         self._deadline, self._stop_when, self._ending = deadline, stop_when, False
@@ -194,12 +194,12 @@ class Interpreter:
         )
         self._everyone = new.threads
         for thread in range(first, new.concurrency):
-            self._mail[thread] = self._loop.create_future()
-            self._hire(thread)
+            self._inboxes[thread] = self._loop.create_future()
+            self._start_worker(thread)
 
     def stop(self) -> None:
         """Begin no further operations in the current call of `run`."""
-        self._end()
+        self._begin_ending()
 
     def extend(self, nanoseconds: int) -> None:
         """Postpone the deadline of the current call of `run`."""
@@ -232,12 +232,12 @@ class Interpreter:
             while not self._ending:
                 now = self._recorder.now()
                 if self._deadline is not None and now >= self._deadline:
-                    self._end()
+                    self._begin_ending()
                     return
                 context = self._context = self._context.at(now)
                 step = self._generator.op(context)
                 if step is None:
-                    self._end()
+                    self._begin_ending()
                     return
                 if step is PENDING:
                     self._wake_at(now + int(_PENDING_POLL * 1e9), now)
@@ -291,7 +291,7 @@ class Interpreter:
             )
             self._acted[process == NEMESIS] = event.time
             self._context = self._context.busy(thread)
-            self._mail[thread].set_result(operation)
+            self._inboxes[thread].set_result(operation)
             self._generator = self._generator.update(self._context, event)
             return
         self._context = self._context.busy(thread)
@@ -304,7 +304,7 @@ class Interpreter:
         """End a thread's sleep."""
         self._sleeps.pop(thread).cancel()
         self._context = self._context.freed(thread)
-        self._freed()
+        self._continue_after_free()
 
     def _complete(
         self, thread: Thread, operation: Operation, kind: OpType, value: Any, error: str | None
@@ -328,20 +328,20 @@ class Interpreter:
             self._generator = self._generator.update(context, event)
             # `stop_when` sees every completion, even while the run is ending.
             if self._stop_when is not None and self._stop_when(event) and not self._ending:
-                self._end()
+                self._begin_ending()
         except Exception as failure:  # as in `_pump`
             self.fail(failure)
-        self._freed()
+        self._continue_after_free()
         return event
 
-    def _freed(self) -> None:
+    def _continue_after_free(self) -> None:
         """Continue the run after a thread has become free."""
         if self._ending:
             self._finish_if_idle()
         else:
             self._schedule_pump()
 
-    def _end(self) -> None:
+    def _begin_ending(self) -> None:
         """Begin no further operations, and finish once those under way have ended."""
         self._ending = True
         self._cancel_timer()
@@ -356,49 +356,49 @@ class Interpreter:
 
     # --- Performing operations -------------------------------------------------------------------------
 
-    def _hire(self, thread: Thread) -> None:
+    def _start_worker(self, thread: Thread) -> None:
         """Start a new worker for the thread."""
-        work = self._do_damage() if isinstance(thread, str) else self._work(thread)
+        work = self._run_nemesis_worker() if isinstance(thread, str) else self._run_client_worker(thread)
         worker = asyncio.create_task(work, name=f"worker {thread}")
         self._workers[worker] = None
         worker.add_done_callback(self._workers.pop)
 
-    async def _next(self, thread: Thread) -> Operation:
-        operation = await self._mail[thread]
-        self._mail[thread] = self._loop.create_future()
+    async def _next_operation(self, thread: Thread) -> Operation:
+        operation = await self._inboxes[thread]
+        self._inboxes[thread] = self._loop.create_future()
         return operation
 
-    async def _do_damage(self) -> None:
+    async def _run_nemesis_worker(self) -> None:
         """Perform the nemesis's operations, one at a time."""
         try:
             while True:
-                operation = await self._next(NEMESIS)
+                operation = await self._next_operation(NEMESIS)
                 self._end_operation(NEMESIS, operation, await self._inject(operation))
         except Exception as failure:  # a worker must not die silently; `run` raises this
             self.fail(failure)
 
-    async def _work(self, thread: int) -> None:
+    async def _run_client_worker(self, thread: int) -> None:
         """Perform a client thread's operations, until one is overdue and another worker takes the thread
         over."""
         client: Client | None = None
-        patience: asyncio.TimerHandle | None = None
+        overdue_timer: asyncio.TimerHandle | None = None
         try:
             while True:
-                operation = await self._next(thread)
+                operation = await self._next_operation(thread)
                 seconds = PATIENCE + self._waits(operation)
-                patience = self._loop.call_later(seconds, self._take_over, thread, operation)
+                overdue_timer = self._loop.call_later(seconds, self._take_over, thread, operation)
                 why, usable, attempt = None, True, Attempt()
                 if client is None:
-                    client, why = await self._open(thread)
+                    client, why = await self._open_for_thread(thread)
                 if client is None:
-                    ended: _End = "fail", operation.value, why
+                    ended: _Outcome = "fail", operation.value, why
                 else:
                     ATTEMPT.set(attempt)
                     ended, usable = await self._perform(thread, client, operation)
-                patience.cancel()
+                overdue_timer.cancel()
                 overdue = operation.process in self._overdue
                 if client is not None and (not usable or overdue):
-                    self._discard(thread, client)
+                    self._discard_client(thread, client)
                     client = None
                 attempt.complete(self._end_operation(thread, operation, ended))
                 if overdue:
@@ -406,10 +406,10 @@ class Interpreter:
         except Exception as failure:  # as above
             self.fail(failure)
         finally:
-            if patience is not None:
-                patience.cancel()
+            if overdue_timer is not None:
+                overdue_timer.cancel()
             if client is not None:
-                self._discard(thread, client)
+                self._discard_client(thread, client)
 
     def _take_over(self, thread: int, operation: Operation) -> None:
         """Let the thread go on without waiting for the operation any longer."""
@@ -418,27 +418,31 @@ class Interpreter:
         assert operation.process is not None
         self._overdue.add(operation.process)
         self._context = self._context.crashed(thread).freed(thread)
-        self._hire(thread)
-        self._freed()
+        self._start_worker(thread)
+        self._continue_after_free()
 
-    def _end_operation(self, thread: Thread, operation: Operation, ended: _End) -> Op:
+    def _end_operation(self, thread: Thread, operation: Operation, ended: _Outcome) -> Op:
         try:
             return self._complete(thread, operation, *ended)
         except Unrecordable as bug:
             self._on_bug(str(bug))
             return self._complete(thread, operation, "info", operation.value, f"cannot be recorded: {bug}")
 
-    async def _perform(self, thread: int, client: Client, operation: Operation) -> tuple[_End, bool]:
+    async def _perform(self, thread: int, client: Client, operation: Operation) -> tuple[_Outcome, bool]:
         """Perform an operation. Return its outcome, and whether the client can be used again."""
         try:
             async with asyncio.timeout(self._operation_timeout):
                 return ("ok", await client.invoke(operation), None), True
         except Refused as refusal:
-            ended: _End = "fail", operation.value, str(refusal) or "refused"
+            ended: _Outcome = "fail", operation.value, str(refusal) or "refused"
             return ended, not isinstance(refusal, Disconnected)
-        except Indeterminate as doubt:
-            value = operation.value if doubt.received is None else {"received": doubt.received}
-            return ("info", value, str(doubt) or "indeterminate"), isinstance(doubt, Unanswered)
+        except Indeterminate as indeterminate:
+            value = (
+                operation.value if indeterminate.received is None else {"received": indeterminate.received}
+            )
+            return ("info", value, str(indeterminate) or "indeterminate"), isinstance(
+                indeterminate, Unanswered
+            )
         except TimeoutError:
             return ("info", operation.value, f"no answer within {self._operation_timeout:g} s"), False
         except SetupError as mistake:  # its message has the remedy
@@ -448,7 +452,7 @@ class Interpreter:
             self._on_bug(f"client of {self._nodes[thread]}, {operation.f}: {raised(bug)}")
             return ("info", operation.value, f"bug in the client: {type(bug).__name__}: {bug}"), False
 
-    async def _open(self, thread: int) -> tuple[Client | None, str | None]:
+    async def _open_for_thread(self, thread: int) -> tuple[Client | None, str | None]:
         """Open a client for the thread. Return it, or None and the reason, in which case nothing was sent."""
         node = self._nodes[thread]
         try:
@@ -464,7 +468,7 @@ class Interpreter:
             self._on_bug(f"opening a client of {node}: {raised(bug)}")
             return None, f"no client: bug: {type(bug).__name__}: {bug}"
 
-    async def _inject(self, operation: Operation) -> _End:
+    async def _inject(self, operation: Operation) -> _Outcome:
         value = operation.value
         try:
             return "info", await self._nemesis(operation), None
@@ -476,7 +480,7 @@ class Interpreter:
         self._on_injection_failure(error)
         return "info", value, error
 
-    def _discard(self, thread: int, client: Client) -> None:
+    def _discard_client(self, thread: int, client: Client) -> None:
         """Close the thread's client without waiting for it."""
         task = asyncio.create_task(self._close(client, self._nodes[thread]))
         self._closing.add(task)

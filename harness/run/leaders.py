@@ -32,21 +32,21 @@ class Leaders:
         self._on_bug = on_bug
         self._lasting: set[str] = set()
         """The kinds of fault that have started and not stopped."""
-        self._asking: asyncio.Task[None] | None = None
-        self._said: list[tuple[float, str | None]] = []
+        self._poller: asyncio.Task[None] | None = None
+        self._changes: list[tuple[float, str | None]] = []
         """Each change of leader, with its time in seconds since the run began. None means no leader."""
         self._last: str | None = None
-        self._again = True
+        self._must_record = True
         """Whether to record the next response even if the leader has not changed."""
-        self._any = False
+        self._has_named_leader = False
         """Whether the system has ever named a leader. Some systems have none."""
 
     def began(self, kind: str) -> None:
         """Note that a fault of this kind has started, and begin to poll."""
         self._lasting.add(kind)
-        self._again = True
-        if self._asking is None:
-            self._asking = asyncio.create_task(self._keep_asking())
+        self._must_record = True
+        if self._poller is None:
+            self._poller = asyncio.create_task(self._poll())
 
     def ended(self, kind: str) -> None:
         """Note that the faults of this kind have stopped. Stop polling if no fault is left."""
@@ -56,23 +56,23 @@ class Leaders:
 
     def news(self) -> list[tuple[float, str | None]]:
         """Return the changes of leader since the last call."""
-        said, self._said = self._said, []
-        return said if self._any else []
+        changes, self._changes = self._changes, []
+        return changes if self._has_named_leader else []
 
     def close(self) -> None:
-        if self._asking is not None:
-            self._asking.cancel()
-            self._asking = None
+        if self._poller is not None:
+            self._poller.cancel()
+            self._poller = None
 
-    async def _keep_asking(self) -> None:
+    async def _poll(self) -> None:
         while True:
             try:
                 leader = await self._ask()
             except Exception as bug:  # a bug in the adapter must be reported, and not blamed on the system
                 self._on_bug(f"asking who leads: {raised(bug)}")
                 return
-            if self._again or leader != self._last:
-                self._said.append((self._now() / 1e9, leader))
-                self._last, self._again = leader, False
-                self._any = self._any or leader is not None
+            if self._must_record or leader != self._last:
+                self._changes.append((self._now() / 1e9, leader))
+                self._last, self._must_record = leader, False
+                self._has_named_leader = self._has_named_leader or leader is not None
             await asyncio.sleep(POLL)

@@ -163,29 +163,33 @@ class _Run:
         self.phases: Phases | None = None
 
     async def run(self) -> Result:
-        recorder = Recorder(self.directory / "history.jsonl", on_event=self._event, on_error=self._unwritable)
+        recorder = Recorder(
+            self.directory / "history.jsonl", on_event=self._on_event, on_error=self._on_unwritable
+        )
         try:
-            with self._interruptible():
-                await self._on_cluster(recorder)
+            with self._handle_ctrl_c():
+                await self._run_on_cluster(recorder)
         finally:
             recorder.close()
         self.problems.add_unsuccessful(recorder.counts, self.errors)
         return Result(recorder.counts, tuple(self.problems), recorder.now() / 1e9)
 
-    async def _on_cluster(self, recorder: Recorder) -> None:
-        self._begin("setup")
+    async def _run_on_cluster(self, recorder: Recorder) -> None:
+        self._begin_phase("setup")
         cluster: Cluster | None = None
         try:
             if isinstance(self.world, OnDemand):
                 self.world.needed = self.test.nemesis.capabilities
             if isinstance(self.world, Delivering):
                 self.world.packages = getattr(self.test.system, "packages", DEFAULT_PACKAGES)
-            cluster = await self.world.open(self.test.nodes, self._nodes_directory(), self.test.seed)
+            cluster = await self.world.open(self.test.nodes, self._make_nodes_directory(), self.test.seed)
             cluster.on_exit(lambda exit_: self._note_exit(cluster, exit_, recorder))
-            cluster.on_violation(self._violated)
+            cluster.on_violation(self._on_violation)
             try:
                 await self._start_system(cluster)
-                self.phases = Phases(self.test, cluster, recorder, self.problems, self._begin, self.crowding)
+                self.phases = Phases(
+                    self.test, cluster, recorder, self.problems, self._begin_phase, self.crowding
+                )
                 await self.phases.run()
             except Frozen:
                 pass  # the violation is among the problems already
@@ -194,16 +198,16 @@ class _Run:
         except (SetupError, InjectionError) as error:
             self.problems.add("setup", str(error))
         finally:
-            self._begin("close")
+            self._begin_phase("close")
             if cluster is not None:
                 self.exits.report(cluster, self.problems)
-                self._keep_steps(cluster, recorder)
+                self._write_protocol_trace(cluster, recorder)
                 try:
                     await cluster.close()
                 except SetupError as error:  # the user has to know that something was left behind
                     self.problems.add("setup", str(error))
 
-    def _keep_steps(self, cluster: Cluster, recorder: Recorder) -> None:
+    def _write_protocol_trace(self, cluster: Cluster, recorder: Recorder) -> None:
         """Write the trace of the nodes' protocol steps for the report, if the world or the adapter has
         one."""
         witnesses = [one for one in (cluster, self.test.system) if isinstance(one, protocol.Transparent)]
@@ -214,7 +218,7 @@ class _Run:
             except OSError as error:  # the cluster must still be shut down
                 self.problems.add("store", f"{protocol.FILE}: {error.strerror}")
 
-    def _begin(self, phase: str) -> None:
+    def _begin_phase(self, phase: str) -> None:
         self.phase = phase
         self.observer.phase(phase)
 
@@ -223,7 +227,7 @@ class _Run:
         broken = next((problem for problem in self.problems if problem.kind == "violation"), None)
         if broken is None or self.inspect is None:
             return
-        self._begin("inspect")
+        self._begin_phase("inspect")
         self.inspection = asyncio.create_task(self.inspect(broken.message, cluster))
         try:
             await asyncio.wait([self.inspection])
@@ -233,7 +237,7 @@ class _Run:
             self.inspection.cancel()
             self.inspection = None
 
-    def _nodes_directory(self) -> Path:
+    def _make_nodes_directory(self) -> Path:
         directory = self.directory / "nodes"
         try:
             directory.mkdir()
@@ -269,7 +273,7 @@ class _Run:
 
     # --- Failures and interruptions ------------------------------------------------------------------
 
-    def _event(self, event: Op) -> None:
+    def _on_event(self, event: Op) -> None:
         self.observer.event(event)
         if self.phases is not None:
             self.phases.note(event)
@@ -279,17 +283,17 @@ class _Run:
             violation = follower.event(event)
             if violation is not None:
                 self.followers = ()
-                self._violated(f"event {violation.event}: {violation.summary}")
+                self._on_violation(f"event {violation.event}: {violation.summary}")
                 return
 
-    def _violated(self, what: str) -> None:
+    def _on_violation(self, what: str) -> None:
         self.problems.add("violation", what)
         if self.phases is not None:
             self.phases.driver.interpreter.fail(Frozen())
         elif self.starting is not None:
             self.starting.cancel()
 
-    def _unwritable(self, error: Unwritable) -> None:
+    def _on_unwritable(self, error: Unwritable) -> None:
         if self.phases is not None:
             self.phases.driver.interpreter.fail(error)
 
@@ -297,7 +301,7 @@ class _Run:
         self.exits.note(cluster, exit_, 0.0 if self.phase == "setup" else recorder.now() / 1e9)
 
     @contextmanager
-    def _interruptible(self) -> Iterator[None]:
+    def _handle_ctrl_c(self) -> Iterator[None]:
         """Handle Ctrl-C within a block: the first ends the run gracefully, and the second cancels it."""
         loop = asyncio.get_running_loop()
         task = asyncio.current_task()

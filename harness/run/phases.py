@@ -99,7 +99,7 @@ class Phases:
     async def _run_in_order(self) -> None:
         test, script, problems = self.test, self.test.script, self.problems
         try:
-            clients = await self._main()
+            clients = await self._run_main_phase()
         finally:
             await self._heal()
         for attempt in range(REDRAWS):
@@ -119,7 +119,7 @@ class Phases:
             if isinstance(test.system, Replicated) and not problems.is_fatal():
                 await self.driver.drive(gen.nemesis(Operation(COMPARE)))
 
-    async def _main(self) -> Generator | None:
+    async def _run_main_phase(self) -> Generator | None:
         """Run the clients and the nemesis together, and return what is left of the clients' generator."""
         test = self.test
         self.driver.begin("main")

@@ -23,7 +23,7 @@ _PLAIN_SECONDS = 5.0
 _STYLES = {"ok": "green", "fail": "yellow", "info": "magenta"}
 
 
-def _joined(parts: Mapping[str, Text]) -> Text:
+def _join_parts(parts: Mapping[str, Text]) -> Text:
     return Text("  ", no_wrap=True, overflow="ellipsis").join(parts.values())
 
 
@@ -50,7 +50,7 @@ class Progress:
                 "Stopping: healing the faults and judging the history so far. Press Ctrl-C again to exit now."
             )
         self._phase = name
-        self._report()
+        self._print_status()
 
     def say(self, line: str) -> None:
         """Print a permanent line."""
@@ -58,16 +58,16 @@ class Progress:
 
     def event(self, event: Op) -> None:
         if event.process == NEMESIS:
-            self._fault(event)
+            self._note_fault(event)
             return
         if event.type != "invoke":
             self._counts[event.type] += 1
         elif self._operations is None:
             self._operations = time.monotonic()
         if not self._console.is_terminal and time.monotonic() - self._printed > _PLAIN_SECONDS:
-            self._report()
+            self._print_status()
 
-    def _fault(self, event: Op) -> None:
+    def _note_fault(self, event: Op) -> None:
         """Update the list of active faults. A fault counts only from its completion, the second of its two
         events."""
         completed = self._orders.pop(event.f, False)
@@ -78,9 +78,9 @@ class Progress:
             self._faults[self._starts[event.f]] = meant(event.value) or ""
         elif self._faults.pop(self._stops.get(event.f, ""), None) is None:
             return  # a precautionary stop changes nothing
-        self._report()
+        self._print_status()
 
-    def _report(self) -> None:
+    def _print_status(self) -> None:
         """Print the status line, unless the output is a terminal, which redraws it by itself."""
         if not self._console.is_terminal:
             self._printed = time.monotonic()
@@ -103,10 +103,10 @@ class Progress:
         if self._faults:
             parts["faults"] = Text("  ".join(faults), style="bold red")
         for least in ("name", "rate", "phase", "info", "fail", "faults"):
-            if not self._console.is_terminal or _joined(parts).cell_len <= self._console.width:
+            if not self._console.is_terminal or _join_parts(parts).cell_len <= self._console.width:
                 break
             parts.pop(least, None)
-        return _joined(parts)
+        return _join_parts(parts)
 
     def __rich__(self) -> Text:
         return self.line()
@@ -117,14 +117,14 @@ class Progress:
         if not self._console.is_terminal:
             yield
             return
-        with _drawn(
+        with _show_live(
             Live(self, console=self._console, refresh_per_second=5, transient=True, redirect_stdout=False)
         ):
             yield
 
 
 @contextmanager
-def _drawn(live: Live) -> Iterator[None]:
+def _show_live(live: Live) -> Iterator[None]:
     """Show `live` within a block. Stop it explicitly, because Ctrl-C during its start would leave the cursor
     hidden."""
     try:
@@ -150,21 +150,21 @@ def kernels_told(name: str, file: TextIO) -> Iterator[None]:
                 console.print(line(), soft_wrap=True)
 
     over = threading.Event()
-    telling = threading.Thread(target=tell, daemon=True)
+    reporter = threading.Thread(target=tell, daemon=True)
     before = HEARD.tell
-    HEARD.tell = lambda told: console.print(f"{name} {told}", soft_wrap=True, markup=False)
+    HEARD.tell = lambda message: console.print(f"{name} {message}", soft_wrap=True, markup=False)
     try:
         if console.is_terminal:
-            with _drawn(Live(get_renderable=line, console=console, refresh_per_second=5, transient=True)):
+            with _show_live(Live(get_renderable=line, console=console, refresh_per_second=5, transient=True)):
                 yield
         else:
-            telling.start()
+            reporter.start()
             yield
     finally:
         HEARD.tell = before  # the file may be closed from now on
         over.set()
-        if telling.ident is not None:
-            telling.join()
+        if reporter.ident is not None:
+            reporter.join()
 
 
 class Phases:

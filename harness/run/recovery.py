@@ -47,7 +47,7 @@ class Recovery:
         self.driver.begin("recovery")
         if self.crowding is not None:
             self.crowding.begin_wait()
-        settling = asyncio.create_task(self._settle())
+        settling = asyncio.create_task(self._await_settled())
         try:
             return await self._await_recovery(settling, clients)
         finally:
@@ -71,7 +71,7 @@ class Recovery:
         answered: dict[str | None, int] = {}
         """When an operation on each node last ended, with whatever outcome."""
 
-        def recovered(event: Op) -> bool:
+        def has_recovered(event: Op) -> bool:
             answered[event.node] = event.time
             if event.type == "ok" and event.node is not None:
                 silent.discard(event.node)
@@ -83,7 +83,7 @@ class Recovery:
         bound = test.system.recovery_bound(test.options) + test.operation_timeout
         deadline = max(earliest, healed + max(lasting, gen.nanoseconds(bound)))
 
-        def probed(event: Op) -> bool:
+        def has_recovered_by_probe(event: Op) -> bool:
             system = test.system
             if (
                 event.node
@@ -92,13 +92,13 @@ class Recovery:
                 and system.is_serving_despite(event.error)
             ):
                 silent.discard(event.node)
-            return recovered(event)
+            return has_recovered(event)
 
         async def probe() -> None:
             """Send read-only probes to each node that has not served a client yet, until it does."""
             one = gen.each_thread(gen.until_ok(gen.repeat(test.workload.probe())))
-            paced = gen.stagger(1 / test.rate, gen.on_threads(self._talks_to(silent), one))
-            await self.driver.drive(paced, deadline=deadline, stop_when=probed)
+            paced = gen.stagger(1 / test.rate, gen.on_threads(self._select_threads_of(silent), one))
+            await self.driver.drive(paced, deadline=deadline, stop_when=has_recovered_by_probe)
 
         quiet = (
             test.script is None
@@ -112,7 +112,7 @@ class Recovery:
             free = self.driver.now()
             if not silent:
                 deadline = max(deadline, free + lasting)
-        left = await self.driver.drive(clients, deadline=deadline, stop_when=recovered)
+        left = await self.driver.drive(clients, deadline=deadline, stop_when=has_recovered)
         promised = healed + gen.nanoseconds(test.system.recovery_bound(test.options))
         unasked = any(answered.get(node, 0) < promised for node in silent)
         if script is not None and silent and not self.problems.is_fatal() and self.driver.now() < deadline:
@@ -147,9 +147,9 @@ class Recovery:
                 what = f"no operation succeeded on {', '.join(sorted(silent))}"
                 if self.driver.last_success_ns < healed:
                     what = f"all nodes stopped serving at {self.driver.last_success_ns / 1e9:.0f} s: {what}"
-                self._not_recovered(what, healed)
+                self._report_no_recovery(what, healed)
             elif not settling.done():
-                self._not_recovered(f"{test.system.name} did not settle", healed)
+                self._report_no_recovery(f"{test.system.name} did not settle", healed)
         return gen.clients(left)
 
     def _should_wait_again(self, deadline: int) -> bool:
@@ -159,7 +159,7 @@ class Recovery:
         has_crashed = not all(map(self.cluster.running, set(self.test.nodes) - self.left_out))
         return not has_crashed and self.crowding.should_wait_again()
 
-    def _not_recovered(self, what: str, healed: int) -> None:
+    def _report_no_recovery(self, what: str, healed: int) -> None:
         seconds = (self.driver.now() - healed) / 1e9
         without = f", without {', '.join(sorted(self.left_out))}" if self.left_out else ""
         system, bound = self.test.system.name, self.test.system.recovery_bound(self.test.options)
@@ -168,7 +168,7 @@ class Recovery:
             f"{what} in the {seconds:.1f} s after the last heal{without}; {system} promises {bound:g} s",
         )
 
-    async def _settle(self) -> int:
+    async def _await_settled(self) -> int:
         """Wait until the adapter reports that the system has settled, and return the time."""
         while not self.left_out:  # a system cannot settle while nodes are missing
             try:
@@ -183,5 +183,5 @@ class Recovery:
             await asyncio.sleep(_POLL_SECONDS)
         return self.driver.now()
 
-    def _talks_to(self, nodes: Set[str]) -> Callable[[Thread], bool]:
+    def _select_threads_of(self, nodes: Set[str]) -> Callable[[Thread], bool]:
         return lambda thread: isinstance(thread, int) and self.test.node(thread) in nodes

@@ -44,7 +44,9 @@ async def compare(
         copies: dict[str, Copy] = {}
         silent: dict[str, str] = {}
 
-        async def ask(node: str, copies: dict[str, Copy] = copies, silent: dict[str, str] = silent) -> None:
+        async def read_copy(
+            node: str, copies: dict[str, Copy] = copies, silent: dict[str, str] = silent
+        ) -> None:
             try:
                 async with asyncio.timeout(_ANSWER_SECONDS):
                     copies[node] = await system.copy(cluster, options, node)
@@ -56,7 +58,7 @@ async def compare(
 
         homes = [system.replicas(one) for one in options.apart()]  # each datacenter has its own keys
         nodes = [node for home in homes for node in home]
-        await asyncio.gather(*map(ask, nodes))
+        await asyncio.gather(*map(read_copy, nodes))
         known = [{node: copies[node] for node in home if node in copies} for home in homes]
         differing = {key: had for home in known for key, had in differences(home).items()}
         # Do not wait for a node whose process has exited.

@@ -27,18 +27,18 @@ async def bring_up(test: Test, cluster: Cluster) -> None:
         await cluster.shape(distances)
     if not isinstance(cluster, Adopted):
         await _set_up(system, cluster, options)
-    await _take(system, "await_ready", cluster, options, READY_TIMEOUT)
+    await _call_adapter(system, "await_ready", cluster, options, READY_TIMEOUT)
     began = asyncio.get_running_loop().time()
-    await await_nodes(cluster, READY_TIMEOUT, lambda node: _not_serving(test, cluster, node, began))
+    await await_nodes(cluster, READY_TIMEOUT, lambda node: _probe_node(test, cluster, node, began))
 
 
 async def _set_up(system: System, cluster: Cluster, options: Options) -> None:
     for step in ("install", "start"):
-        await asyncio.gather(*(_take(system, step, cluster, options, node) for node in cluster.nodes))
-    await _take(system, "form", cluster, options)
+        await asyncio.gather(*(_call_adapter(system, step, cluster, options, node) for node in cluster.nodes))
+    await _call_adapter(system, "form", cluster, options)
 
 
-async def _take(system: System, step: str, *given: object) -> None:
+async def _call_adapter(system: System, step: str, *given: object) -> None:
     """Call the adapter's method `step`. Raises SetupError if it has a wrong signature or fails."""
     method = getattr(system, step)
     try:
@@ -57,7 +57,7 @@ async def _take(system: System, step: str, *given: object) -> None:
         raise SetupError(f"the system's `{step}` failed: {raised(error)}") from error
 
 
-async def _not_serving(test: Test, cluster: Cluster, node: str, began: float) -> str:
+async def _probe_node(test: Test, cluster: Cluster, node: str, began: float) -> str:
     """Send the workload's probe to the node, and return "" if it is served. `await_nodes` retries on
     errors."""
     operation = test.workload.probe()

@@ -70,7 +70,7 @@ def test_a_question_that_hangs_is_asked_again(bench: Bench, monkeypatch: pytest.
 def test_where_a_system_refuses_to_say_who_leads_another_node_is_hit(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("splitbrain.nemesis.targets._LEADER_PATIENCE", 0.1)
+    monkeypatch.setattr("splitbrain.nemesis.targets._LEADER_TIMEOUT_SECONDS", 0.1)
 
     class Electing(Memory):
         async def leader(self, cluster: Cluster, options: Options) -> str | None:
