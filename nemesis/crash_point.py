@@ -29,9 +29,9 @@ RECORDS = ("vote", "term", "entries", "snapshot")
 STEPS = ("written", "synced", "sent")
 
 VOTERS, WRITERS = "voters", "writers"
-"""Targets where nobody can tell one record from another. Voters: half of those whom the next leader asks; it
-would itself fall with its own vote, before it asks. Writers: the leader and half of the others, as they write
-the same entry. Whoever knows better dies before they are back."""
+"""The targets for worlds that cannot tell kinds of record apart. `voters` is half of the followers, as they
+vote; with all of them, the candidate would crash at its own vote. `writers` is the leader and half of the
+followers, as they write an entry. The other servers are killed before the crashed ones are back."""
 
 BOOT_SECONDS = (0.02, 0.6)
 """The range of a crashed node's downtime: shorter than an election, or a little longer."""

@@ -1,4 +1,4 @@
-"""From a seed to a trial: a short run whose options are drawn.
+"""Draws a trial, a short run with random options, from a seed.
 
 Rules
 -----

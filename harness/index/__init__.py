@@ -1,17 +1,17 @@
-"""The index of a store: one page a night, written after each run, and what CI systems read beside it.
+"""Writes the index of a store after each run: a page for each night, and files for CI systems.
 
-    store/index.html            the last night (`harness.index.page`)
-    store/junit.xml             the same for CI systems, and
-    store/summary.md            for a pull request
-    store/nights/<night>/       the same three for each night, as it was known then
-    store/runs.jsonl            what all of it is made of (`harness.index.digests`)
+    store/index.html            the page of the last night (`harness.index.page`)
+    store/junit.xml             the last night for CI systems
+    store/summary.md            the last night for a pull request
+    store/nights/<night>/       the same three files for each night, as of that night
+    store/runs.jsonl            the data behind all of them (`harness.index.digests`)
 
 Rules
 -----
-1. Everything is made of the store alone, and can be deleted: `splitbrain index` makes it again.
-2. Several runs may end at once: each waits for its turn, so that the last one that writes has seen them all.
-   Each file is replaced as a whole.
-3. A page is files and links that are relative: wherever the store is put, it can be read.
+1. The index is derived from the store alone. It can be deleted, and `splitbrain index` rebuilds it.
+2. Runs that end together update the index one at a time, so the last writer has seen them all. Each file is
+   replaced atomically.
+3. All links are relative, so a store can be moved.
 """
 
 from __future__ import annotations
@@ -35,15 +35,16 @@ JUNIT = "junit.xml"
 SUMMARY = "summary.md"
 
 _SIDE_BY_SIDE = 3
-"""So many nights may have been going on when the last one began."""
+"""How many nights may have been running when the last one began."""
 _PAGES_KEPT_UP = 30
-"""The last nights, which get a page if they have none, as in a store that was put together of several."""
+"""How many of the latest nights get a page if they lack one, as after stores were merged."""
 
 
 def update(root: Path, *, again: bool = False) -> Path:
-    """Read what was judged since, and write the pages that it changes. Returns that of the last night.
+    """Add the new runs to the index, rewrite the affected pages, and return the last night's. Raises
+    StoreError.
 
-    `again`: those of all late nights, as after reports were deleted. Raises StoreError.
+    `again`: rewrite the pages of all recent nights, for example after reports were deleted.
     """
     with digests.opened(root) as kept:
         seen = nights.look(root, kept)
@@ -55,25 +56,26 @@ def update(root: Path, *, again: bool = False) -> Path:
 
 
 def exists(root: Path) -> bool:
-    """Whether this is a store that has an index."""
+    """Return whether the store has an index."""
     return (root / digests.FILE).is_file()
 
 
 def refresh(root: Path, terminal: TextIO, *, again: bool = False) -> None:
-    """`update` after a run: whatever is wrong with the store is told, and changes nothing of the run."""
+    """Call `update` after a run. Print any error instead of raising it, so that the run's outcome is not
+    lost."""
     try:
         update(root, again=again)
     except StoreError as error:
         terminal.write(f"splitbrain: no index: {describe_in_place(error)}\n")
-    except Exception as error:  # whatever it is, the run is over, and its outcome must be told
+    except Exception as error:  # no error may hide the run's outcome
         terminal.write(f"splitbrain: no index of {root}: {type(error).__name__}: {error}\n")
 
 
 def _stale(seen: Store, again: bool) -> Sequence[str]:
-    """The nights whose pages do not say all: those with new runs, the last one, which may go on, and those
-    whose record was written since."""
+    """Return the nights whose pages are out of date: those with new runs or a newer record, and the last
+    one."""
     late = [night.name for night in seen.nights[-_PAGES_KEPT_UP:]]
-    # A night that was killed has written nothing since: the first run of the next one tells.
+    # A killed night could not update its page, so the first run of the next night does.
     before = late[-_SIDE_BY_SIDE:] if late and late[-1] not in seen.pages else late[-1:]
     return [
         name

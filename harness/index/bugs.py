@@ -1,20 +1,19 @@
-"""What is broken, since when, and what is mended: symptoms followed from night to night.
+"""Tracks symptoms from night to night, to tell which bugs are new, known or fixed.
 
 Rules
 -----
-1. A bug is a symptom of a system (`harness.store.signatures`). What only ever came with a graver one is a
-   sign of that, and no bug of its own.
-2. It was looked for in every run like one that it ever showed in (the same workload, nemesis, world and
-   options) that came to a verdict.
-3. Few bugs come every time, so a single quiet run mends nothing. A bug is mended once its silence can
-   hardly be chance: so many quiet runs in a row would have had a probability below `CHANCE`, had it gone on
-   to come as often as before. How often that is, is estimated from few runs, by Jeffreys' prior: bugs that
-   come always, or hardly ever, are more common than those in between. The first time that a bug was seen
-   does not count, for without it there would be nothing to ask. So what was seen in four runs of four is
-   mended after two quiet ones, and what was seen once in a hundred is not mended for long.
-4. If it comes back later, that is said.
-5. What only left runs in doubt is no bug, and told in its own night alone; of a cluster that did not come up,
-   until one of that system does in that world: somebody had mistyped something.
+1. A bug is a symptom of one system (`harness.store.signatures`). A symptom that only ever accompanied a more
+   severe one is a sign of that one, and not a bug of its own.
+2. A run could have shown the bug if it has a verdict, and has the workload, nemesis, world and options of a
+   run that did show it.
+3. Few bugs show in every run, so one clean run proves no fix. A bug is fixed once its streak of clean runs
+   would have a probability below `CHANCE` at its earlier rate. That rate is estimated from few runs, with
+   Jeffreys' prior, under which rates near 0 and 1 are the most likely. The first sighting does not count,
+   because the bug was selected by it. So a bug seen in four runs of four is fixed after two clean ones, and a
+   bug seen once in a hundred needs very many.
+4. A bug that returns after a fix is marked as back.
+5. A reason for unknown outcomes is not a bug, and is shown only in its own night. A failed set-up is shown
+   only until that system starts in that world, because it is usually a typing mistake.
 """
 
 from __future__ import annotations
@@ -39,12 +38,18 @@ IntArray: TypeAlias = NDArray[np.int64]
 
 CHANCE = 0.05
 LATELY = 30
-"""Runs that a bug is followed through one by one."""
+"""How many of the latest runs are listed for each bug."""
 
 Status = Literal["new", "back", "goes on", "mended", "not seen", "not looked for"]
-"""new: seen in this night for the first time · back: seen again after it had been mended · goes on: seen
-before, too · mended: since this night its silence is no chance · not seen: silent, perhaps by chance · not
-looked for: no run of this night could have shown it."""
+"""The state of a bug at the end of a night:
+
+    new             seen for the first time
+    back            seen again after a fix
+    goes on         seen in earlier nights too
+    mended          absent for too long to be chance
+    not seen        absent, perhaps by chance
+    not looked for  no run of this night could have shown it
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,38 +60,40 @@ class Bug:
     symptom: str
     status: Status
     runs: Sequence[Digest]
-    """Those of the night that failed of it."""
+    """The night's runs that have this bug as their cause."""
     signs: Sequence[str]
-    """What else was seen in them."""
+    """The other symptoms of those runs."""
     first: Digest
-    """The first run that showed it, since it was last mended."""
+    """The first run that showed the bug since its last fix."""
     before: Digest | None
-    """The last run that could have shown it before, and did not."""
+    """The last run before `first` that could have shown the bug."""
     last: Digest
     """The last run that showed it."""
     seen: int
     tried: int
-    """From the first run that showed it to the last, it was there in so many of so many runs."""
+    """How many runs from `first` to `last` could have shown the bug. `seen` of them did."""
     silent: Digest | None
-    """The first run after the last that could have shown it,"""
+    """The first run after `last` that could have shown the bug."""
     quiet: int
-    """and how many there were since."""
+    """How many runs after `last` could have shown the bug."""
     chance: float
-    """How probable that silence would be, if nothing had changed."""
+    """The probability of that many clean runs if the bug were still there."""
     lately: Sequence[tuple[Digest, bool]]
     """The last runs that could show it, and whether they did."""
     mended_in: str
-    """The night since which it is no chance; "" if it may be one."""
+    """The night in which the bug was declared fixed, or ""."""
 
     @property
     def doubt(self) -> bool:
-        """Whether it says nothing against the system, but leaves runs in doubt."""
+        """Whether this is a reason for unknown outcomes, and not a failure of the system."""
         return self.last.outcome not in FAILED
 
 
 def bugs(nights: Sequence[Night]) -> list[Bug]:
-    """All bugs that are known at the end of the last of these nights: the new ones first, then what goes
-    on, what is silent, what is mended; in each the one first that most runs show."""
+    """Return the bugs that are known after the last of these nights.
+
+    They are ordered by status (new, known, absent, fixed), and then by how many runs show them.
+    """
     runs = [run for night in nights for run in night.runs]
     numbers: dict[tuple[str, ...], int] = {}
     series = np.array([numbers.setdefault(run.series, len(numbers)) for run in runs], np.int64)
@@ -110,7 +117,8 @@ def bugs(nights: Sequence[Night]) -> list[Bug]:
 
 
 def _is_over(doubt: Bug, since: Sequence[Digest]) -> bool:
-    """Rule 5. `since`: the runs after the last one that was in doubt."""
+    """Return whether a reason for unknown outcomes is to be hidden (rule 5). `since`: the runs after its last
+    one."""
     if not doubt.runs:
         return True
     last = doubt.last
@@ -129,7 +137,7 @@ def _weight(bug: Bug) -> tuple[object, ...]:
 
 
 def _chance(seen: int, tried: int, quiet: int) -> float:
-    """How probable so many quiet runs are after a bug was seen in so many of those tried (rule 3)."""
+    """Return the probability of `quiet` clean runs after a bug showed in `seen` of `tried` runs (rule 3)."""
     missed = tried - seen + 0.5
     return math.exp(
         math.lgamma(missed + quiet) - math.lgamma(missed) + math.lgamma(tried) - math.lgamma(tried + quiet)
@@ -137,7 +145,8 @@ def _chance(seen: int, tried: int, quiet: int) -> float:
 
 
 def _enough(seen: int, tried: int, quiet: int) -> int | None:
-    """After how many of the quiet runs it was mended; None if there are not enough of them."""
+    """Return after how many of the `quiet` clean runs the bug counts as fixed, or None if they are too
+    few."""
     if _chance(seen, tried, quiet) >= CHANCE:
         return None
     return bisect_left(range(quiet), True, key=lambda less: _chance(seen, tried, less) < CHANCE)
@@ -146,8 +155,9 @@ def _enough(seen: int, tried: int, quiet: int) -> int | None:
 def _followed(
     system: str, symptom: str, runs: Sequence[Digest], hits: IntArray, tries: IntArray, night: Night
 ) -> Bug:
-    """Follow one through the runs that could have shown it. `hits` and `tries`: their places."""
-    shows = np.searchsorted(tries, hits).tolist()  # places among the tries
+    """Build a `Bug`. `hits` are the indexes of the runs that showed it, and `tries` of those that could
+    have."""
+    shows = np.searchsorted(tries, hits).tolist()  # the positions of the hits within `tries`
     begun, seen, again = shows[0], 1, False
     for earlier, later in pairwise(shows):
         if _enough(seen, earlier - begun + 1, later - earlier - 1) is None:

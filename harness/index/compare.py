@@ -1,7 +1,7 @@
-"""What changed between two runs, two nights, or two versions of a system.
+"""Compares two runs, two nights, or two versions of a system.
 
-Only what ran on both sides is compared: the same workload under the same nemesis, in the same world, with the
-same options. Few runs say little, so each difference is told with its numbers, and whether it may be chance.
+Only tests that ran on both sides are compared: the same workload, nemesis, world and options. Samples are
+small, so each difference is shown with its counts, and with a note if it may be chance.
 """
 
 from __future__ import annotations
@@ -20,23 +20,23 @@ from splitbrain.harness.index.digests import FIGURES, Digest
 from splitbrain.harness.index.nights import Store
 
 TOLD = 1.2
-"""By so much a figure has to differ for a line of its own."""
+"""The factor by which a metric must differ to be reported."""
 
 
 class NoSuchSide(Exception):
-    """Nothing in the store is called so; the message says what there is."""
+    """The store has no run, night or version of that name. The message lists those that it has."""
 
 
 @dataclass(frozen=True, slots=True)
 class Side:
-    """What is compared."""
+    """One side of a comparison: a set of runs with a name."""
 
     name: str
     runs: Sequence[Digest]
 
 
 def side(seen: Store, name: str) -> Side:
-    """The runs that a name means: the folder of a run or a night, a night's date, or a version.
+    """Return the runs that a name selects: the directory of a run or a night, a night's date, or a version.
 
     Raises NoSuchSide; StoreError if the run cannot be read.
     """
@@ -76,7 +76,7 @@ def _run(folder: Path) -> Digest:
 
 
 def lines(before: Side, after: Side) -> Iterator[str]:
-    """What changed, in words."""
+    """Yield the differences between the two sides, as lines of text."""
     yield f"{_told(before)} → {_told(after)}"
     old, new = _by_series(before.runs), _by_series(after.runs)
     both = old.keys() & new.keys()
@@ -113,7 +113,7 @@ def _called(series: tuple[str, ...]) -> str:
 
 
 def _outcomes(old: _Runs, new: _Runs, both: set[tuple[str, ...]]) -> Iterator[str]:
-    """Each symptom that comes more or less often, over all that ran on both sides and ever showed it."""
+    """Yield a line for each symptom whose frequency differs, over the common tests that ever showed it."""
     shown = dict.fromkeys(
         symptom
         for runs in (old, new)
@@ -140,7 +140,8 @@ def _counted(runs: _Runs, where: Sequence[tuple[str, ...]], symptom: str) -> tup
 
 
 def unlike(seen: int, tried: int, again: int, tried_again: int) -> float:
-    """How probable numbers at least as far apart are where nothing has changed (Fisher's exact test)."""
+    """Return the two-sided p-value of Fisher's exact test, for `seen` of `tried` against `again` of
+    `tried_again`."""
     total, hits = tried + tried_again, seen + again
     ways = [comb(tried, k) * comb(tried_again, hits - k) for k in range(min(tried, hits) + 1)]
     return sum(way for way in ways if way <= ways[seen]) / comb(total, hits)

@@ -1,15 +1,12 @@
-"""What the index keeps of each run, a line each, so that no run is read twice.
-
-    store/runs.jsonl
+"""Keeps a one-line summary of each run in store/runs.jsonl, so that the index reads no run twice.
 
 Rules
 -----
-1. A run is read once, when it has been judged. Its line stays when its folder is deleted: a store that
-   keeps the reports of a week still knows since when a bug is there. Who deletes the file has it made
-   again, of the runs whose folders are left.
-2. Lines are only ever appended, by whoever holds the lock on the file. One that was cut short, by a full
-   disk or a power cut, is left out, and its run is read again.
-3. Lines of several stores can be put into one file; of two about one run the later one counts.
+1. A run is read once, after it has a verdict. Its line outlives its directory, so a store that keeps only a
+   week of reports still knows when a bug appeared. A deleted file is rebuilt from the remaining runs.
+2. Lines are only appended, under the file's lock. A line that a full disk or a power cut has truncated is
+   skipped, and its run is read again.
+3. The files of several stores can be concatenated. If two lines describe one run, the later one counts.
 """
 
 from __future__ import annotations
@@ -27,50 +24,50 @@ from splitbrain.harness.store import Outcome, Results, StoreError, TestRecord, f
 from splitbrain.harness.store.signatures import symptoms
 
 FILE = "runs.jsonl"
-"""In the store."""
+"""The name of the file in the store."""
 
 _LOCK_SECONDS = 10.0
 _NODES, _NODES_OF_MANY = 5, 3
-"""So many are not worth a word."""
+"""The default node counts for one and for several datacenters, which a digest does not mention."""
 _APART = ("--reads=", "--datacenters=", "--nodes=", "--servers=", "--setting=")
 _SAID_MAX = 400
 
 
 class Digest(msgspec.Struct, kw_only=True, omit_defaults=True, gc=False):
-    """One run."""
+    """The summary of one run."""
 
     format: int | None = None
     """None in lines that were written before they had a version, which have format 1."""
     run: paths.RunPath
-    """Its folder in the store: "register-partition/20261217T213629"."""
+    """The run's directory in the store: "register-partition/20261217T213629"."""
     night: paths.Stamp
-    """The folder of the night that it belongs to (`harness.index.nights`)."""
+    """The name of the night that the run belongs to (`harness.index.nights`)."""
     system: str
     version: str = ""
-    """Of the system; "" if it is not known."""
+    """The system's version; "" if it is unknown."""
     world: str
     workload: str
     nemesis: str
     options: str = ""
-    """What else sets it apart from others, as on the command line: "--nodes=3 --reads=stale"."""
+    """The other options that distinguish the run, as on the command line: "--nodes=3 --reads=stale"."""
     outcome: Outcome
     symptoms: tuple[str, ...] = ()
-    """What went wrong (`harness.store.signatures`)."""
+    """The names of the run's failures (`harness.store.signatures`)."""
     said: str = ""
-    """Of a run that is not valid: the sentence that goes with the outcome."""
+    """The one-sentence reason for the outcome; "" for a valid run."""
     seconds: float = 0.0
     operations: int = 0
     figures: dict[str, float] = {}
-    """By the names of `FIGURES`, as far as they were measured."""
+    """The metrics that were measured, by the keys of `FIGURES`."""
 
     @property
     def stamp(self) -> str:
-        """When it began, as its folder is called."""
+        """The run's start time, as in the name of its directory."""
         return self.run.rpartition("/")[2]
 
     @property
     def series(self) -> tuple[str, str, str, str, str]:
-        """What it has in common with runs that it can be compared to."""
+        """The key that comparable runs share: system, world, workload, nemesis and options."""
         return self.system, self.world, self.workload, self.nemesis, self.options
 
 
@@ -81,12 +78,12 @@ FIGURES = {
     "recovery": ("recovery", "s"),
     "detection": ("detection of failures", "s"),
 }
-"""What is compared from night to night: what it is called, and its unit. (recovery: from the last heal until
-every node serves; detection: of the failure that took longest to be noticed.)"""
+"""The label and the unit of each metric that is compared across nights. "recovery" is the time from the last
+heal until every node serves, and "detection" the longest time until a failure was noticed."""
 
 
 def digest(run: str, night: str, test: TestRecord, results: Results) -> Digest:
-    """What is kept of a run."""
+    """Return the summary of a run."""
     if _is_allowed_staleness(test, results):
         results = msgspec.structs.replace(results, outcome="allowed")
     return Digest(
@@ -121,9 +118,10 @@ def _is_allowed_staleness(test: TestRecord, results: Results) -> bool:
 
 
 def version_of(test: TestRecord) -> str:
-    """The version of what was tested, the command that ran in place of the system's own agent, and its bug.
+    """Return a text that identifies the tested software: its version, its `--agent` and its `--bug`.
 
-    A system that tells no version is most likely one's own: then it is the commit that was checked out.
+    A system that reports no version is most likely the user's own, so the checked-out commit serves as its
+    version.
     """
     known = test.versions.get(test.system) or test.versions.get(store.CHECKOUT, "")
     parts = [known, " ".join(test.agent or []), f"with {test.bug}" if test.bug else ""]
@@ -131,7 +129,8 @@ def version_of(test: TestRecord) -> str:
 
 
 def apart(options: Iterable[str]) -> str:
-    """Those options of a run that set it apart: what it is about, and not how long or how fast."""
+    """Return, as one text, the options that change what a run tests. Those for its length and speed are left
+    out."""
     return " ".join(sorted(one for one in options if one.startswith(_APART)))
 
 
@@ -149,10 +148,10 @@ def _options(test: TestRecord) -> Iterator[str]:
 
 
 def _measured(results: Results) -> dict[str, float]:
-    """What checkers measured. (Whatever is not there, or not as expected, is not known.)"""
+    """Return the metrics in the verdicts' details, or none if the details have an unexpected form."""
     try:
         return dict(_figures(results))
-    except (AttributeError, TypeError, ValueError):  # a checker of somebody's own, or of another version
+    except (AttributeError, TypeError, ValueError):  # a user's checker, or one of another release
         return {}
 
 
@@ -174,22 +173,22 @@ def _figures(results: Results) -> Iterator[tuple[str, float]]:
 
 
 class Digests:
-    """The open file. Nobody else writes it meanwhile."""
+    """The open and locked runs.jsonl."""
 
     def __init__(self, path: Path, file: IO[bytes]) -> None:
         self._file = file
         self.by_run = {one.run: one for one in _decoded(path, file.read())}
-        """Those that were there when it was opened."""
+        """The digests that the file had when it was opened."""
 
     def add(self, new: Iterable[Digest]) -> None:
-        """Keep them, too. Raises OSError, and then some may be in the file all the same."""
+        """Append digests to the file. Raises OSError, in which case some may have been written."""
         lines = b"".join(msgspec.json.encode(one) + b"\n" for one in new)
         if not lines:
             return
         end = self._file.seek(0, os.SEEK_END)
         if end:
             self._file.seek(end - 1)
-            if self._file.read(1) != b"\n":  # somebody was cut short
+            if self._file.read(1) != b"\n":  # the last line was truncated
                 lines = b"\n" + lines
         self._file.write(lines)
         self._file.flush()
@@ -197,7 +196,7 @@ class Digests:
 
 @contextmanager
 def opened(root: Path) -> Iterator[Digests]:
-    """The digests of a store, to be added to. Raises StoreError if they cannot be written."""
+    """Open and lock the store's digests for appending, within a block. Raises StoreError."""
     path = paths.check(root / FILE)
     try:
         file = path.open("a+b")
@@ -205,16 +204,16 @@ def opened(root: Path) -> Iterator[Digests]:
         raise store.unwritable(path, error) from error
     try:
         with file:
-            # Who stands still with the lock is not waited for: lines of two are there one after the other.
+            # Go on even if a stalled process keeps the lock: appended lines do not overwrite each other.
             file_locks.take(file, seconds=_LOCK_SECONDS)
             file.seek(0)
             yield Digests(path, file)
-    except OSError as error:  # also when it is closed, with what had no room
+    except OSError as error:  # closing the file can also fail, on a full disk
         raise store.unwritable(path, error) from error
 
 
 def read(root: Path) -> dict[str, Digest]:
-    """The digests of a store by run, as they are in the file now. Raises StoreError."""
+    """Return the store's digests by run, without taking the lock. Raises StoreError."""
     path = paths.check(root / FILE)
     try:
         return {one.run: one for one in _decoded(path, path.read_bytes())}

@@ -1,11 +1,11 @@
-"""Latencies, rates and times from night to night, and what of their change is worth a word.
+"""Tracks latencies, rates and recovery times from night to night, and finds the changes worth reporting.
 
 Rules
 -----
-1. A night's figure is the median of its runs of one workload in one world: the same plan gives the same
-   mixture.
-2. Shared machines are noisy, and many figures are compared each night. So a change is told only if it goes
-   beyond all that the last `LOOKED_BACK` nights had, by half as much again.
+1. A night's value of a metric is the median over its runs of one workload in one world. The same plan gives
+   the same mixture of runs each night.
+2. Shared machines are noisy, and many metrics are compared each night. So a change is reported only if it is
+   beyond the range of the last `LOOKED_BACK` nights by a factor of 1.5.
 """
 
 from __future__ import annotations
@@ -19,22 +19,22 @@ from splitbrain.harness.index.digests import FIGURES, Digest
 from splitbrain.harness.index.nights import Night
 
 SHOWN = 60
-"""Nights that a line has."""
+"""How many nights a metric's graph covers."""
 LOOKED_BACK = 10
 _BEYOND = 1.5
 _BETTER_HIGH = frozenset({"rate"})
 
 Key = tuple[str, str, str, str]
-"""System, world, workload and options: what one line of figures is about."""
+"""The system, world, workload and options that a metric is measured for."""
 
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """One figure of one workload over the nights."""
+    """The values of one metric of one workload over the nights."""
 
     figure: str
     values: Sequence[float | None]
-    """Of each night, the oldest first; None where it was not measured."""
+    """The value in each night, the oldest first; None if it was not measured."""
 
     @property
     def last(self) -> float | None:
@@ -42,12 +42,13 @@ class Line:
 
     @property
     def before(self) -> Sequence[float]:
-        """Of the nights before the last, as far as one looks back."""
+        """The measured values of up to `LOOKED_BACK` nights before the last one."""
         return [value for value in self.values[:-1] if value is not None][-LOOKED_BACK:]
 
     @property
     def worse(self) -> bool | None:
-        """Whether the last night was worse than all before, by far; False if better, None if neither."""
+        """True if the last night was far worse than all of `before`, False if far better, and otherwise
+        None."""
         if self.last is None or len(self.before) < 2:
             return None
         high, low = self.last > _BEYOND * max(self.before), self.last * _BEYOND < min(self.before)
@@ -59,7 +60,7 @@ def key(run: Digest) -> Key:
 
 
 def medians(runs: Sequence[Digest]) -> dict[Key, dict[str, float]]:
-    """The figures of these runs, by what they are about."""
+    """Return the median of each metric over these runs, by `Key`."""
     found: defaultdict[Key, defaultdict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     for run in runs:
         mine = found[key(run)]
@@ -69,7 +70,7 @@ def medians(runs: Sequence[Digest]) -> dict[Key, dict[str, float]]:
 
 
 def lines(nights: Sequence[Night]) -> Mapping[Key, Sequence[Line]]:
-    """The lines of all that ran in the last of the nights."""
+    """Return the series of each metric that was measured in the last of the nights."""
     each = [medians(night.runs) for night in nights]
     found = {}
     for one, mine in each[-1].items():

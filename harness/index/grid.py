@@ -1,5 +1,4 @@
-"""Workloads and nemeses of each system in each world: what came out in a night, and how it has been
-before."""
+"""Builds the tables of outcomes by workload and nemesis, one for each system and world."""
 
 from __future__ import annotations
 
@@ -16,21 +15,21 @@ from splitbrain.harness.store import Outcome
 from splitbrain.harness.store.night import EntryRecord, NightRecord
 
 LOOKED_BACK = 10
-"""Nights whose runs are counted, this one being the last."""
+"""How many nights' runs are counted, including the present one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """One workload under one nemesis."""
+    """The results of one workload under one nemesis."""
 
     runs: Sequence[Digest]
-    """Of the night, the weightiest outcome first."""
+    """The present night's runs, the most severe outcome first."""
     entry: EntryRecord | None
-    """What was planned, where it has not come to a run that was judged."""
+    """The planned entry, if it has produced no run with a verdict."""
     earlier: Digest | None
     """The last run before this night."""
     lately: Sequence[Outcome]
-    """What came out in the last nights, this one too, the oldest first."""
+    """The outcomes in the recent nights, including this one, the oldest first."""
 
     @property
     def outcome(self) -> Outcome | None:
@@ -38,7 +37,7 @@ class Cell:
 
     @property
     def failed(self) -> int:
-        """So many of the last."""
+        """How many of the recent outcomes are failures."""
         return sum(one in FAILED for one in self.lately)
 
 
@@ -56,14 +55,14 @@ class Grid:
     world: str
     nemeses: Sequence[str]
     rows: Sequence[Row]
-    """Those with the weightiest outcomes first."""
+    """The rows, those with the most severe outcomes first."""
 
 
 _Series = tuple[str, str, str, str, str]
 
 
 def grids(nights: Sequence[Night], planned: NightRecord | None) -> list[Grid]:
-    """One for each system in each world of the last nights: those where something failed in the last one
+    """Return a table for each system and world of the recent nights, those with failures in the last night
     first."""
     if not nights:
         return []
@@ -94,12 +93,12 @@ def _cell(runs: Sequence[Digest], entry: EntryRecord | None, before: Sequence[Di
 
 
 def _weight(cells: Iterable[Cell | None]) -> tuple[int, ...]:
-    """Of the outcomes of this night: the worst first, and then who has more of them."""
+    """Return a sort key that puts the most severe outcomes of this night first."""
     return tuple(sorted(WEIGHT.index(cell.outcome) for cell in cells if cell and cell.outcome)) or (99,)
 
 
 def _waiting(planned: NightRecord) -> dict[_Series, EntryRecord]:
-    """What was planned, by what the runs of it have in common."""
+    """Return the planned entries by the series of their runs."""
     return {
         (entry.system, entry.world, entry.workload, entry.nemesis, apart(entry.shown)): entry
         for entry in planned.entries

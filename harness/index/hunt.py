@@ -37,7 +37,8 @@ class Cause:
 
     @property
     def story(self) -> str:
-        """How often it came, how soon, and how well it repeats."""
+        """A text on how many trials had this cause, when the first one did, and how often reruns repeated
+        it."""
         first = min(one.judged_seconds for one in self.trials)
         reruns = len(self.example.trial_runs) - 1
         repeats = (
@@ -71,7 +72,7 @@ class Summary:
 
     @property
     def outcome(self) -> Outcome:
-        """The weightiest failure. Without one, `unknown` unless most trials passed."""
+        """The most severe failure. Without one, `valid` if most trials passed, and otherwise `unknown`."""
         if self.failures:
             return weightiest(FAILED.intersection(self.outcomes))
         return "valid" if 2 * self.judged > self.outcomes.total() else "unknown"

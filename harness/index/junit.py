@@ -1,5 +1,4 @@
-"""A night as JUnit XML, as CI systems read it: a case for each run, and for each that was planned and did not
-come to a verdict."""
+"""Formats a night as JUnit XML: a test case for each run, and for each planned entry without a verdict."""
 
 from __future__ import annotations
 
@@ -16,13 +15,13 @@ from splitbrain.harness.index.view import View
 from splitbrain.harness.store import KEPT
 
 _UNSPEAKABLE = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
-"""What XML cannot say, not even escaped."""
+"""The characters that XML cannot represent, even as escapes."""
 
 _COUNTS = {"tests": "testcase", "failures": "failure", "errors": "error", "skipped": "skipped"}
 
 
 def text(view: View) -> str:
-    """The file."""
+    """Return the contents of junit.xml."""
     suite = Element("testsuite", name="splitbrain")
     if view.nights:
         suite.set("timestamp", view.nights[-1].began.isoformat())
@@ -44,7 +43,7 @@ def text(view: View) -> str:
 def _run(suite: Element, run: Digest, names: Counter[str]) -> None:
     name = _said(words.name_of(run))
     names[name] += 1
-    if names[name] > 1:  # CI systems take two of one name for the same
+    if names[name] > 1:  # CI systems merge cases that have the same name
         name = f"{name} ({names[name]})"
     case = SubElement(
         suite, "testcase", classname=_said(f"{run.system}.{run.world}"), name=name, time=f"{run.seconds:.3f}"

@@ -1,12 +1,12 @@
-"""Which runs belong together, and what there is besides them.
+"""Groups a store's runs into nights, and finds the runs that have no verdict.
 
 Rules
 -----
-1. What `splitbrain night` has planned is one night; its records name the runs.
-2. All other runs make nights as they come: a run belongs to the last one, unless that was planned, or noon
-   has come since it began. From noon to noon, so that no night has two dates.
-3. A night is called by its beginning, and has a folder by that name: store/nights/<timestamp>/.
-4. Runs that nobody has judged are told as what they are: they go on, were ended early, or are damaged.
+1. Each `splitbrain night` or `splitbrain hunt` is one night, whose records name its runs.
+2. Any other run joins the last night, unless that one was planned or noon has passed since it began. Such
+   nights last from noon to noon, so that midnight does not split them.
+3. A night is named after its start time, and has the directory store/nights/<timestamp>/.
+4. A run without a verdict is listed with its state: in progress, ended early or damaged.
 """
 
 from __future__ import annotations
@@ -32,18 +32,18 @@ from splitbrain.harness.store.night import FOLDER as FOLDER
 from splitbrain.harness.store.night import NightRecord
 
 PAGE = "index.html"
-"""In the store for its last night, and in the folder of each night."""
+"""The file name of a night's page, in the night's directory and, for the last night, in the store."""
 
 _STAMP = re.compile(r"\d{8}T\d{6}(-\d+)?")
 _RECORDS_READ = 3
-"""Nights that a run may be in: those planned last before it."""
+"""How many of the planned nights that began before a run are searched for it."""
 
 _CLOCKS_APART = timedelta(hours=26)
-"""Names have the local time. That of a run may be before its night's, as when summer ends, or where another
-machine did it."""
+"""How much earlier than its night's name a run's name can be. Names use local time, which differs between
+machines and goes back when summer time ends."""
 
 _LINES_SEEN = 1 << 16
-"""Bytes at the end of a history among which its last event is."""
+"""How many bytes at the end of a history are searched for its last event."""
 
 State = Literal["goes on", "ended early", "damaged"]
 
@@ -53,10 +53,10 @@ class Unjudged:
     """A run without verdicts."""
 
     run: str
-    """Its folder in the store."""
+    """The run's directory in the store."""
     state: State
     why: str
-    """What keeps it from being judged, or how far it is."""
+    """Why the run has no verdict, or its progress so far."""
     test: TestRecord | None
 
     @property
@@ -66,7 +66,7 @@ class Unjudged:
 
 @dataclass(frozen=True, slots=True)
 class Night:
-    """The runs of a night, in the order of their beginnings."""
+    """The runs of a night, ordered by start time."""
 
     name: str
     runs: list[Digest] = field(default_factory=list)
@@ -78,29 +78,27 @@ class Night:
 
 @dataclass(frozen=True, slots=True)
 class Store:
-    """Everything that is known of a store's runs."""
+    """A snapshot of a store's runs and nights."""
 
     root: Path
     nights: Sequence[Night]
-    """Those that were planned, or have a run that was judged, in their order."""
+    """The nights that were planned or have a run with a verdict, the oldest first."""
     unjudged: Sequence[Unjudged]
     there: frozenset[str]
-    """The folders of runs that are still there."""
+    """The directories of the runs that have not been deleted."""
     pages: frozenset[str]
     """Nights that have a page."""
     new: frozenset[str]
-    """Nights that have a run now that they had not when the store was last looked at."""
+    """The nights that have gained a run since the index was last updated."""
 
     def with_pages(self, names: Iterable[str]) -> Store:
-        """The same, once these nights have a page, too."""
+        """Return a copy in which these nights have a page too."""
         return replace(self, pages=self.pages | frozenset(names))
 
 
 def look(root: Path, kept: Digests | None = None) -> Store:
-    """Look at a store. With its open file of digests, those of runs that were judged since are added to it.
-
-    Raises StoreError, also if they cannot be written.
-    """
+    """Return a snapshot of the store. If `kept` is given, append the digests of new runs to it. Raises
+    StoreError."""
     paths.check(root / FOLDER)
     there = frozenset(_folders(root))
     known = digests.read(root) if kept is None else kept.by_run
@@ -115,22 +113,23 @@ def look(root: Path, kept: Digests | None = None) -> Store:
         if one.night not in nights:
             nights[one.night] = Night(one.night)
         nights[one.night].runs.append(one)
-    for folder in record.nights(root):  # of one that could do nothing there is that to tell
+    for folder in record.nights(root):  # a planned night is shown even if it has no run
         nights.setdefault(folder.name, Night(folder.name))
     ordered = [nights[name] for name in sorted(nights)]
     return Store(root, ordered, unjudged, there, _pages(root), frozenset(one.night for one in new))
 
 
 def time_of(stamp: str) -> datetime:
-    """When a folder of that name was made, in local time."""
+    """Parse the name of a run's or a night's directory as a local time."""
     return datetime.strptime(stamp[:15], "%Y%m%dT%H%M%S")  # noqa: DTZ007 (names have no offset)
 
 
-# --- What is there -----------------------------------------------------------------------------------------
+# --- Reading the store -------------------------------------------------------------------------------------
 
 
 def _folders(root: Path) -> Iterator[str]:
-    """The folders of all runs, relative to the store. (With a thousand nights in it no file is looked at.)"""
+    """Yield the directories of all runs, relative to the store. It opens no file, so it is fast on a large
+    store."""
     try:
         tests = [one.name for one in os.scandir(root) if one.is_dir(follow_symlinks=False)]
     except FileNotFoundError:
@@ -138,7 +137,7 @@ def _folders(root: Path) -> Iterator[str]:
     for test in tests:
         if test == FOLDER:
             continue
-        # Somebody may be cleaning up, and a disk of its own has a lost+found.
+        # Another process may be deleting runs, and a file system's root has an unreadable lost+found.
         with suppress(FileNotFoundError, PermissionError), os.scandir(root / test) as found:
             for one in found:
                 if _STAMP.fullmatch(one.name) and one.is_dir(follow_symlinks=False):
@@ -146,7 +145,7 @@ def _folders(root: Path) -> Iterator[str]:
 
 
 def _pages(root: Path) -> frozenset[str]:
-    """The nights that have a page."""
+    """Return the nights that have a page."""
     try:
         with os.scandir(root / FOLDER) as found:
             return frozenset(
@@ -157,7 +156,7 @@ def _pages(root: Path) -> frozenset[str]:
 
 
 def _read(root: Path, there: frozenset[str], known: dict[str, Digest]) -> tuple[list[Digest], list[Unjudged]]:
-    """The digests of runs that have none yet, and the runs that nobody has judged."""
+    """Read the runs that have no digest. Return the digests of those with a verdict, and the others."""
     new: list[Digest] = []
     unjudged: list[Unjudged] = []
     unread = sorted(there - known.keys(), key=lambda run: run.rpartition("/")[2])
@@ -190,7 +189,8 @@ def _unfinished(folder: Path, missing: str) -> tuple[State, str]:
 
 
 def _so_far(history: Path) -> str:
-    """How far a run is, from its last event: "12 s, 2,408 events"; "" before the first."""
+    """Return a run's progress from its last event, such as "12 s, 2,408 events"; "" before the first
+    event."""
     try:
         with paths.check(history).open("rb") as file:
             file.seek(max(0, history.stat().st_size - _LINES_SEEN))
@@ -202,7 +202,8 @@ def _so_far(history: Path) -> str:
 
 
 def _nights(root: Path, known: Iterable[Digest]) -> Callable[[str], str]:
-    """What tells which night a run belongs to. To be asked in the order of the runs' beginnings."""
+    """Return a function that maps a run to its night. Call it for the runs in the order of their start
+    times."""
     records = [folder.name for folder in record.nights(root)]  # the newest first
     read: dict[str, frozenset[str]] = {}
     names = sorted({*records, *(one.night for one in known)})
@@ -238,15 +239,13 @@ def _nights(root: Path, known: Iterable[Digest]) -> Callable[[str], str]:
 
 
 def _noon(stamp: str) -> str:
-    """The date of the last noon before."""
+    """Return the date of the last noon before a timestamp."""
     return (time_of(stamp) - timedelta(hours=12)).strftime("%Y%m%d")
 
 
 def read_record(root: Path, night: Night) -> NightRecord | None:
-    """What was planned for the night, if anything was. (A damaged record is none.)
-
-    Raises NewerFormat.
-    """
+    """Return the night's record, or None if it was not planned or the record is damaged. Raises
+    NewerFormat."""
     try:
         return record.read(root / FOLDER / night.name)
     except NewerFormat:

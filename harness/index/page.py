@@ -1,4 +1,4 @@
-"""The page of a night: failures first, then everything that ran, then how it was on the nights before."""
+"""Renders the page of a night: its failures, all its runs, and the trends over earlier nights."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ REPORT = "report.html"
 
 _HERE = Path(__file__).parent
 _RUNS_SHOWN = 8
-"""Of a bug; all are in the grid."""
+"""How many runs are listed for each bug. The table has all of them."""
 _LATE = 10
-"""Nights with a line each; what was mended in them is news."""
+"""How many recent nights get a line each. Fixes in these nights are shown prominently."""
 
 
 def page(view: View, *, within: bool, live: bool = False) -> str:
-    """The page of the night.
+    """Return the HTML of the night's page.
 
-    `within`: it is to stand in the night's folder, and not in the store's. `live`: it may ask whoever served
-    it whether there is something new.
+    `within`: the page is for the night's directory, and not the store's. `live`: the page polls its server
+    for updates.
     """
     word, tone, why = words.headline(view)
     root, up = view.store.root, "../../" if within else ""
@@ -72,7 +72,7 @@ def page(view: View, *, within: bool, live: bool = False) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Square:
-    """One night among all."""
+    """The square that represents one night in the calendar."""
 
     night: Night
     tone: Tone
@@ -88,7 +88,7 @@ def _square(seen: Store, night: Night, up: str) -> Square:
 
 
 def _months(seen: Store, up: str) -> Sequence[tuple[str, Sequence[Square]]]:
-    """All nights by the month in which they began, the newest first."""
+    """Return the squares of all nights, grouped by month, the newest month first."""
     months = [
         (f"{month[:4]}-{month[4:]}", [_square(seen, night, up) for night in some])
         for month, some in groupby(seen.nights, key=lambda night: night.name[:6])
@@ -98,13 +98,13 @@ def _months(seen: Store, up: str) -> Sequence[tuple[str, Sequence[Square]]]:
 
 @dataclass(frozen=True, slots=True)
 class Trend:
-    """One line of figures, drawn."""
+    """The sparkline of one metric."""
 
     line: Line
     segments: Sequence[str]
-    """Points of its polylines: it is broken where nothing was measured."""
+    """The points of each polyline. A night without a measurement breaks the line."""
     end: tuple[float, float]
-    """Where its last night is."""
+    """The coordinates of the last night's point."""
     said: str
 
 
@@ -119,7 +119,7 @@ def _trends(lines: Mapping[Key, Sequence[Line]]) -> Iterator[tuple[Key, Mapping[
 
 
 def _drawn(line: Line) -> Trend:
-    """From 0 to the highest, the nights at equal distances."""
+    """Return the sparkline of a metric, scaled from 0 to its maximum, with the nights evenly spaced."""
     assert line.last is not None
     high = max(value for value in line.values if value is not None) or 1.0
     step = WIDTH / max(1, len(line.values) - 1)

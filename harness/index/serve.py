@@ -1,13 +1,12 @@
-"""A store in a browser, also while runs go on.
+"""Serves a store's pages over HTTP, even while runs are in progress.
 
 Rules
 -----
-1. Whoever looks changes nothing: the store is only read, and may be somebody else's.
-2. The page of the store is made when it is asked for, and says what is there now. While it is open, it asks
-   whether something is new, and shows it.
-3. Who asks often does not slow down the runs: making the page takes at most `SHARE` of a core.
-4. It is for this machine alone: it listens on the loopback interface, and answers nobody who came by another
-   name, as a page from elsewhere would that had its own name point here.
+1. The server only reads the store, which may belong to another user.
+2. The store's page is rendered on request. While it is open, it polls for changes and shows them.
+3. Rendering takes at most `SHARE` of a core, so frequent requests do not slow the runs down.
+4. The server listens only on the loopback interface, and refuses other host names, which prevents DNS
+   rebinding.
 5. Only pages and the nodes' logs are served: other files, such as a node's configuration, hold secrets that
    the pages hide. A symbolic link is followed only within the store, unless the store is trusted.
 """
@@ -38,7 +37,7 @@ _HERE = ("localhost", HOST)
 
 
 class Pages:
-    """The page of a store, as it is now."""
+    """A cache of the store's current page."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -47,13 +46,13 @@ class Pages:
         self._good_until = 0.0
 
     def store(self) -> tuple[str, bytes]:
-        """The page and its ETag. Raises StoreError."""
+        """Return the ETag and the HTML of the store's page. Raises StoreError."""
         with self._lock:
             began = time.monotonic()
             if self._made is None or began > self._good_until:
                 text = page(view(nights.look(self.root)), within=False, live=True)
                 tag = hashlib.sha256(text.encode()).hexdigest()[:32]
-                # The page knows which one it is, so as to ask for another.
+                # The page includes its own ETag, to poll for a newer one.
                 self._made = f'"{tag}"', text.replace('data-live=""', f'data-live="{tag}"', 1).encode()
                 ended = time.monotonic()
                 self._good_until = ended + (ended - began) * (1 / SHARE - 1)
@@ -61,7 +60,7 @@ class Pages:
 
 
 class _Handler(SimpleHTTPRequestHandler):
-    """Pages and logs of the store, and the pages that are not there yet."""
+    """The request handler. It serves pages and logs, and renders reports that have not been written yet."""
 
     protocol_version = "HTTP/1.1"
 
@@ -118,7 +117,7 @@ class _Handler(SimpleHTTPRequestHandler):
         return file if is_public and paths.may_follow(file, self._pages.root) else None
 
     def _from_here(self) -> bool:
-        """Rule 4."""
+        """Return whether the request names this machine as its host. If not, refuse it (rule 4)."""
         if self.headers.get("Host", "").partition(":")[0] in _HERE:
             return True
         self.send_error(HTTPStatus.FORBIDDEN, f"This is for {' and '.join(_HERE)} alone")
@@ -160,11 +159,12 @@ class _Handler(SimpleHTTPRequestHandler):
             self.wfile.write(text)
 
     def log_message(self, format: str, *arguments: object) -> None:  # noqa: A002 (the name of the base class)
-        """Nobody reads it."""
+        """Discard the access log."""
 
 
 def server(root: Path, port: int) -> ThreadingHTTPServer:
-    """What serves the store: `serve_forever` does. Port 0 is any free one. OSError if the port is taken."""
+    """Return an HTTP server for the store, ready for `serve_forever`. Port 0 means any free port. Raises
+    OSError."""
     made = ThreadingHTTPServer((HOST, port), partial(_Handler, Pages(root)))
     made.daemon_threads = True
     return made

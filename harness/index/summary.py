@@ -1,4 +1,4 @@
-"""A night as Markdown: for a pull request, a chat, or the summary of a CI job."""
+"""Formats a night as Markdown, for a pull request, a chat or the summary of a CI job."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _MARKS = {"good": "✅", "kept": "✅", "bad": "❌", "doubt": "❔"}
 
 
 def text(view: View) -> str:
-    """The file."""
+    """Return the contents of summary.md."""
     return "\n".join(_lines(view)) + "\n"
 
 
@@ -69,5 +69,5 @@ def _cell(cell: Cell | None) -> str:
 
 
 def plain(text: str) -> str:
-    """Text that stays text in Markdown, on one line."""
+    """Escape a text for Markdown, and put it on one line."""
     return re.sub(r"([\\`*_\[\]<>|#])", r"\\\1", " ".join(text.split()))

@@ -1,4 +1,4 @@
-"""Everything that there is to say of a night: what its page, its summary and its JUnit file are made of."""
+"""Collects the data from which a night's page, summary and JUnit file are rendered."""
 
 from __future__ import annotations
 
@@ -21,24 +21,24 @@ from splitbrain.harness.store import night as record
 from splitbrain.harness.store.night import TEST, NightRecord
 
 SCENARIO = "scenario.json"
-"""Beside the report of a simulated run."""
+"""The name of the scenario file in the directory of a simulated run."""
 
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """A night, against those before it."""
+    """The data about one night, in the context of the nights before it."""
 
     store: Store
     nights: Sequence[Night]
-    """It is the last of them. There is none in a store without a verdict."""
+    """The nights up to and including this one. Empty if the store has no verdict."""
     planned: NightRecord | None
     goes_on: bool
-    """Whether somebody is at work on what was planned."""
+    """Whether a process is running the night's plan."""
     bugs: Sequence[Bug]
     grids: Sequence[Grid]
     lines: Mapping[Key, Sequence[Line]]
     unjudged: Sequence[Unjudged]
-    """The newest first."""
+    """The night's runs without a verdict, the newest first."""
     hunt: hunt.Summary | None = None
     """The result, if the night is a hunt."""
     planned_hunts: Sequence[NightRecord] = ()
@@ -50,7 +50,8 @@ class View:
 
 
 def view(seen: Store, name: str | None = None) -> View:
-    """What to say of the night of that name, or of the last one. KeyError if there is no such night."""
+    """Return the data about the night `name`, or by default the last night. Raises KeyError for an unknown
+    name."""
     shown = list(seen.nights)
     if name is not None:
         shown = [night for night in shown if night.name <= name]
@@ -86,16 +87,16 @@ def _without_trials(night: Night, directory: Path) -> Night:
 
 
 class Step(NamedTuple):
-    """What to type to get on with a bug."""
+    """A command with which the user can investigate a bug."""
 
     title: str
     command: str
 
 
 def next_step(root: Path, bug: Bug) -> Step | None:
-    """The test that was made of it, or what makes one, or the same run again.
+    """Return the best command for a bug: its regression test, or else shrinking it, or else a rerun.
 
-    None if none of its runs is there any more.
+    Return None if all its runs were deleted.
     """
     there = [root / run.run for run in [*bug.runs, bug.last] if (root / run.run).is_dir()]
     for name, title, words in (
@@ -128,6 +129,6 @@ def _may_need_trust(folder: Path) -> bool:
 
 
 def typed(path: Path) -> str:
-    """As one types it where the store was written."""
+    """Return the path relative to the current directory if it is inside it, and otherwise absolute."""
     path, here = path.resolve(), Path.cwd()
     return os.fspath(path.relative_to(here) if path.is_relative_to(here) else path)

@@ -1,4 +1,4 @@
-"""A night in words: its headline, its bugs, its runs."""
+"""The sentences and labels about a night, its bugs and its runs."""
 
 from __future__ import annotations
 
@@ -38,14 +38,14 @@ BADGES: Mapping[Status, str] = {
 }
 
 OPEN: frozenset[Status] = frozenset({"new", "back", "goes on"})
-"""What is known of a bug that some run of the night shows."""
+"""The statuses of a bug that a run of the night shows."""
 
 NOTHING_TESTED = "Nothing was tested"
 """The headline of a night in which no client operation was attempted."""
 
 
 def headline(view: View) -> tuple[str, Tone, str]:
-    """What there is to know of a night in a few words, how to take it, and what came out of its runs."""
+    """Return the night's headline, its tone, and a sentence on the outcomes of its runs."""
     runs, bugs = view.runs, view.bugs
     if not runs and view.planned is not None and not _unfinished(view.planned):
         return NOTHING_TESTED, "doubt", "No run has come to a verdict."
@@ -77,14 +77,14 @@ def headline(view: View) -> tuple[str, Tone, str]:
 
 
 def _unfinished(planned: NightRecord | None) -> bool:
-    """Whether something was to run, and has not."""
+    """Return whether any planned entry has not finished."""
     return planned is not None and any(
         entry.state in ("planned", "running", "interrupted") for entry in planned.entries
     )
 
 
 def plan_texts(view: View) -> Iterator[str]:
-    """How far the plan of the night is, if there was one, and what else is under way."""
+    """Yield sentences on the progress of the night's plan and hunts, and on the runs in progress."""
     if view.planned is not None and view.hunt is not None:
         how = "goes on" if view.goes_on else "is over" if view.planned.finished else "was stopped"
         yield f"The hunt {how}. {view.hunt.headline}"
@@ -120,7 +120,7 @@ _STATES: Mapping[State, str] = {
 
 
 def outcomes_text(runs: Sequence[Digest]) -> str:
-    """ "Of 12 runs 7 were valid, 4 failed, and 1 shows nothing."."""
+    """Return a sentence such as "Of 12 runs 7 were valid, 4 failed and 1 shows nothing." """
     if not runs:
         return "No run has come to a verdict."
     tones = [TONES[run.outcome] for run in runs]
@@ -156,7 +156,8 @@ def _silent(bugs: Sequence[Bug]) -> str:
 
 
 def story(bug: Bug) -> str:
-    """Since when a bug is there, in which version, and how often; or since when it is not."""
+    """Return sentences on when and in which version a bug appeared and how often it shows, or on its
+    absence."""
     often = often_text(bug.seen, bug.tried)
     match bug.status:
         case "new" | "back":
@@ -190,7 +191,8 @@ def story(bug: Bug) -> str:
 
 
 def _with(bug: Bug) -> str:
-    """What changed as it came: " with memory 1.3; 1.2 did not have it on 2026-03-03 22:00"."""
+    """Return a clause on what changed when the bug appeared: " with memory 1.3: 1.2 did not show it on
+    ..."."""
     if bug.before is None:
         return ": nothing that could show it had run before"
     date = date_text(bug.before.night)
@@ -206,19 +208,19 @@ def _in(run: Digest) -> str:
 
 
 def version_text(run: Digest) -> str:
-    """ "memory 1.3", or "memory" if nobody knows the version."""
+    """Return the system and its version, such as "memory 1.3"; only the system if the version is unknown."""
     return f"{run.system} {run.version}".rstrip()
 
 
 def often_text(seen: int, tried: int) -> str:
-    """ "3 of 8 runs that could show it"."""
+    """Return a phrase such as "3 of 8 runs that could show it"."""
     if tried == 1:
         return "the only run that could show it"
     return f"{f'all {tried}' if seen == tried else f'{seen} of {tried}'} runs that could show it"
 
 
 def often(bug: Bug) -> str:
-    """That it is flaky, and how often it came; "" of what came each time."""
+    """Return a label with a flaky bug's frequency; "" if the bug showed in every run."""
     return "" if bug.seen == bug.tried else f"flaky: {percent(bug.seen / bug.tried)} of the runs"
 
 
@@ -227,7 +229,7 @@ def percent(chance: float) -> str:
 
 
 def date_text(stamp: str) -> str:
-    """When a night began, from the name of its folder: "2026-03-04 22:00"."""
+    """Format the name of a night's directory as "2026-03-04 22:00"."""
     return f"{stamp[:4]}-{stamp[4:6]}-{stamp[6:8]} {stamp[9:11]}:{stamp[11:13]}"
 
 
@@ -236,12 +238,13 @@ def day_text(stamp: str) -> str:
 
 
 def mark(outcome: Outcome) -> str:
-    """The outcome without colours."""
+    """Return a symbol for the outcome, which does not depend on colour."""
     return {"good": "✓", "kept": "✓", "bad": "✗", "doubt": "?"}[TONES[outcome]]
 
 
 def cell_text(cell: Cell) -> str:
-    """What there is to add to the outcome of a cell: other runs of the night, and failures before."""
+    """Return a cell's notes: how many of the night's runs had its outcome, and how many recent runs
+    failed."""
     parts = []
     if len(cell.runs) > 1:
         failed = sum(run.outcome == cell.outcome for run in cell.runs)
@@ -252,33 +255,33 @@ def cell_text(cell: Cell) -> str:
 
 
 def key_text(key: Key) -> str:
-    """What a line of figures is about: "set --reads=stale"."""
+    """Return the label of a metric's series, such as "set --reads=stale"."""
     _, _, workload, options = key
     return f"{workload} {options}".rstrip()
 
 
 def place_text(system: str, world: str) -> str:
-    """ "etcd in the netns world"."""
+    """Return a phrase such as "etcd in the netns world"."""
     return f"{system} in the {world} world"
 
 
 def versions_text(night: Night) -> str:
-    """What was tested in a night: "memory 1.3, etcd 3.4.30"."""
+    """Return the systems and versions that a night tested, such as "memory 1.3, etcd 3.4.30"."""
     return ", ".join(dict.fromkeys(version_text(run) for run in night.runs))
 
 
 def check_command(view: View, one: Unjudged) -> str:
-    """What judges a run that nobody has judged."""
+    """Return the command that checks a run which has no verdict."""
     return shlex.join(["splitbrain", "check", typed(view.store.root / one.run)])
 
 
 def name_of(run: Digest) -> str:
-    """A run among those of its system and world: "set, partition, --reads=stale"."""
+    """Return a run's name within its system and world, such as "set, partition, --reads=stale"."""
     return ", ".join(filter(None, (run.workload, run.nemesis, run.options)))
 
 
 def figure_text(name: str, value: float | None) -> str:
-    """ "2.1 ms"."""
+    """Format a metric's value with its unit, such as "2.1 ms"."""
     return "not measured" if value is None else f"{number_text(value)} {FIGURES[name][1]}"
 
 
@@ -287,14 +290,15 @@ def number_text(value: float) -> str:
 
 
 def trend_text(line: Line) -> str:
-    """A line for who does not see it: "latency p99 in 6 nights: 1.2 ms to 3 ms, the last 2.1 ms"."""
+    """Return a sparkline's text for screen readers: "latency p99 in 6 nights: 1.2 ms to 3 ms, the last 2.1
+    ms"."""
     values = [value for value in line.values if value is not None]
     low, high, last = (figure_text(line.figure, one) for one in (min(values), max(values), line.last))
     return f"{FIGURES[line.figure][0]} in {counted(len(values), 'night')}: {low} to {high}, the last {last}"
 
 
 def change_text(line: Line) -> str:
-    """A night's figure against those before it: "12 ms, 2.1 ms at most in the 10 nights before"."""
+    """Compare a night's value with the earlier ones: "12 ms, 2.1 ms at most in the 10 nights before"."""
     before = f"{len(line.before)} nights before"
     most = max(line.before) if line.last is not None and line.last > max(line.before) else min(line.before)
     bound = "at most" if most == max(line.before) else "at least"
@@ -302,5 +306,5 @@ def change_text(line: Line) -> str:
 
 
 def counted(number: int, thing: str) -> str:
-    """ "1 run", "2 runs"."""
+    """Return a number with its noun, such as "1 run" or "2 runs"."""
     return f"{number:,} {thing}{'s' * (number != 1)}"

@@ -8,7 +8,7 @@ from argparse import ArgumentTypeError
 
 
 def count(text: str) -> int:
-    """At least one."""
+    """Parse a whole number of at least 1."""
     try:
         value = int(text)
     except ValueError:
@@ -19,7 +19,7 @@ def count(text: str) -> int:
 
 
 def positive(text: str) -> float:
-    """A number above zero, and below infinity."""
+    """Parse a finite number above 0."""
     try:
         value = float(text)
     except ValueError:

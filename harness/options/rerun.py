@@ -1,4 +1,4 @@
-"""From a `Spec` back to the command line that repeats the run."""
+"""Turns a `Spec` back into the command line that repeats the run."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""From parsed options to a `Spec`: choose the world, name the nodes and fill in the defaults.
+"""Turns parsed options into a `Spec`: chooses the world, names the nodes and fills in the defaults.
 
 pytest loads this module before it parses its command line, so heavy modules are imported on first use.
 """

@@ -1,20 +1,20 @@
 """The results of runs on disk.
 
     store/<test name>/<timestamp>/
-        test.json        what was run (`TestRecord`)
-        history.jsonl    what happened (`harness.history`), written while it happens
-        history.columns  the same once more, to load at once; can be deleted
-        verdicts.json    what it means (`Results`)
-        report.html      the same for people; it carries all that is needed to judge the run again
-        adapter.py       how the harness understood the system: its source
-        workload.py      the source of a workload of somebody's own
+        test.json        the description of the run (`TestRecord`)
+        history.jsonl    its events (`harness.history`), written as they happen
+        history.columns  a cache of the history that loads quickly; can be deleted
+        verdicts.json    its outcome (`Results`)
+        report.html      the report, which embeds everything needed to check the run again
+        adapter.py       the source of the system's adapter
+        workload.py      the source of a user's workload
         nodes/<node>/log each node's output
-        lock             there while the run goes on, and held by its process
+        lock             exists, and is locked, while the run is in progress
     store/<test name>/latest -> <timestamp>
     store/latest -> <test name>/<timestamp>
 
-test.json is there before the first operation and history.jsonl grows as the run goes, so a run killed at any
-moment can still be checked: `splitbrain check STORE`.
+test.json is written before the first operation, and history.jsonl grows during the run. So a run that is
+killed at any moment can still be checked with `splitbrain check STORE`.
 """
 
 from __future__ import annotations
@@ -81,16 +81,17 @@ __all__ = [
 ]
 
 ADAPTER, WORKLOAD = "adapter.py", "workload.py"
-"""In the folder of a run: sources."""
+"""The names of the copied source files in a run's directory."""
 
 LOCK = "lock"
-"""In the folder of a run that goes on."""
+"""The name of the lock file in the directory of a run that is in progress."""
 
 _Record = TypeVar("_Record", bound=msgspec.Struct)
 
 
 def create(root: Path, name: str) -> Path:
-    """A new folder for a run of the test, with `latest` links to it. Raises StoreError."""
+    """Create and return the directory for a new run of the test `name`, with `latest` links. Raises
+    StoreError."""
     directory = new_folder(root / name)
     try:
         _link(root / "latest", f"{name}/{directory.name}")
@@ -100,7 +101,8 @@ def create(root: Path, name: str) -> Path:
 
 
 def new_folder(parent: Path) -> Path:
-    """A new folder there that is called by the time, with a `latest` link to it. Raises StoreError."""
+    """Create and return a subdirectory named after the current time, with a `latest` link. Raises
+    StoreError."""
     stamp = datetime.now().astimezone().strftime("%Y%m%dT%H%M%S")
     try:
         parent.mkdir(parents=True, exist_ok=True)
@@ -110,7 +112,7 @@ def new_folder(parent: Path) -> Path:
                 directory.mkdir()
                 break
             except FileExistsError:
-                continue  # another one began in the same second
+                continue  # another run began in the same second
         _link(parent / "latest", directory.name)
     except OSError as error:
         raise unwritable(parent, error) from error
@@ -119,14 +121,14 @@ def new_folder(parent: Path) -> Path:
 
 @contextmanager
 def at_work(directory: Path) -> Iterator[None]:
-    """Say that the run goes on, for as long as this process is at it. Raises StoreError."""
+    """Hold the run's lock file within a block, to show that the run is in progress. Raises StoreError."""
     path = directory / LOCK
     try:
         file = path.open("wb")
     except OSError as error:
         raise unwritable(path, error) from error
     with file:
-        file_locks.take(file, seconds=1.0)  # somebody may look just now
+        file_locks.take(file, seconds=1.0)  # a reader may hold the lock for a moment
         try:
             yield
         finally:
@@ -155,19 +157,19 @@ def read_test(directory: Path) -> TestRecord:
 
 
 def read_results(directory: Path) -> Results:
-    """Read verdicts.json. Raises StoreError; FileNotFoundError if the run did not come so far."""
+    """Read verdicts.json. Raises StoreError; FileNotFoundError if the run has no verdict."""
     return read(directory / "verdicts.json", Results)
 
 
 def runs(root: Path) -> list[Path]:
-    """The folders of all runs in a store, the newest first."""
+    """Return the directories of all runs in a store, the newest first."""
     found = (path.parent for path in root.glob("*/*/test.json"))
     directories = [one for one in found if not one.is_symlink() and not one.parent.is_symlink()]
     return sorted(directories, key=lambda directory: directory.name, reverse=True)
 
 
 def write(path: Path, value: msgspec.Struct) -> None:
-    """Write it as JSON in place of what the file holds, or not at all. Raises StoreError."""
+    """Replace a file atomically with the value as JSON. Raises StoreError."""
     try:
         paths.replace(path, msgspec.json.format(msgspec.json.encode(value), indent=2) + b"\n")
     except OSError as error:
@@ -175,7 +177,7 @@ def write(path: Path, value: msgspec.Struct) -> None:
 
 
 def read(path: Path, kind: type[_Record]) -> _Record:
-    """What `write` has written. Raises StoreError; FileNotFoundError if there is no such file."""
+    """Read a JSON file as a `kind`. Raises StoreError; FileNotFoundError if there is no such file."""
     try:
         data = paths.check(path).read_bytes()
         formats.check_file(path, data)
@@ -195,12 +197,12 @@ def _link(path: Path, target: str) -> None:
 
 
 def now() -> str:
-    """Local time with offset, ISO 8601: when a run started."""
+    """Return the local time with its offset, in ISO 8601."""
     return datetime.now().astimezone().strftime("%Y-%m-%dT%H:%M:%S%z")
 
 
 def note_version(directory: Path, version: str) -> None:
-    """Add to test.json, if there is one, what the system said of its version. Raises StoreError."""
+    """Add the system's version to test.json, if that file exists. Raises StoreError."""
     try:
         record = read_test(directory)
     except FileNotFoundError:

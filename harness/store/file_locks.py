@@ -1,7 +1,7 @@
-"""Files that say, by a lock on them, that a process is at work. The lock ends with it, whatever ends it.
+"""Lock files that show that a process is alive. The kernel releases a lock however its process ends.
 
-Some systems and some network file systems have no such locks. There nobody is kept from working, and a file
-that is there is taken at its word.
+Some operating systems and network file systems have no such locks. There an exclusive lock always succeeds,
+and a lock file that exists counts as held.
 """
 
 from __future__ import annotations
@@ -12,10 +12,8 @@ from typing import IO
 
 
 def take(file: IO[bytes], *, shared: bool = False, seconds: float = 0.0) -> bool:
-    """Whether this process has the lock on the file, after waiting for it for at most so long.
-
-    It is let go when the file is closed.
-    """
+    """Lock the file, waiting at most `seconds`, and return whether that succeeded. Closing the file unlocks
+    it."""
     try:
         import fcntl
     except ImportError:
@@ -27,7 +25,7 @@ def take(file: IO[bytes], *, shared: bool = False, seconds: float = 0.0) -> bool
             fcntl.flock(file, kind | fcntl.LOCK_NB)
             return True
         except BlockingIOError:
-            pass  # somebody has it
+            pass  # another process holds it
         except OSError:
             return not shared
         if time.monotonic() > deadline:
@@ -36,7 +34,7 @@ def take(file: IO[bytes], *, shared: bool = False, seconds: float = 0.0) -> bool
 
 
 def held(path: Path) -> bool:
-    """Whether some process has the lock on the file now."""
+    """Return whether any process holds the lock on the file."""
     if not path.is_file():  # opening a pipe would block
         return False
     try:

@@ -1,23 +1,22 @@
 """The record of a night on disk.
 
     store/nights/<timestamp>/
-        night.json       what was planned, and what has become of it (`NightRecord`)
-        output/<n>.txt   what the process of entry n printed, if it died
-        lock             held by the process whose night it is
+        night.json       the plan's entries and their results (`NightRecord`)
+        output/<n>.txt   the output of the worker of entry n, if it died
+        lock             held by the process that runs the night
         hunts/<n>/       the plan's hunts, each with these same files
     store/nights/latest -> <timestamp>
 
-The runs of a night are ordinary runs of the store (`harness.store`); the record names their folders. Beside
-the report of a run that failed in the simulator is what is left of it once it is shrunk: `SMALL`, `SCRIPT`,
-`TEST`.
+A night's runs are ordinary runs of the store (`harness.store`), and the record names their directories. A run
+that failed in the simulator has its shrunk form beside its report: `SMALL`, `SCRIPT` and `TEST`.
 
 Rules
 -----
-1. night.json is whole at every moment: it is replaced, never changed. Whoever is killed leaves the one
-   before.
-2. What `read` says is true. A record cannot know that its process was killed after it was written; the lock
-   does, and an entry that was running then has been interrupted.
-3. A run is in the record before its first operation, and its outcome is there once it was judged.
+1. night.json is replaced atomically, so a killed process leaves the previous version.
+2. `read` returns the true state. If the lock is free, the night's process has died, and the entries that the
+   record calls running are returned as interrupted.
+3. A run is in the record before its first operation, and its outcome as soon as it is known. A hunt may save
+   a trial that has not failed a little later.
 """
 
 from __future__ import annotations
@@ -35,32 +34,32 @@ from splitbrain.harness.store import Outcome, StoreError, file_locks, formats, p
 from splitbrain.harness.systems.known import Known
 
 FOLDER = "nights"
-"""In the store."""
+"""The store's subdirectory for nights."""
 
 SMALL = "scenario.small.json"
-"""In a run's folder: the smallest scenario found that fails as the run did,"""
+"""The file, in a run's directory, of the smallest scenario found with the same failure."""
 SCRIPT = "scenario.small.txt"
-"""the same for people,"""
+"""The file of the smallest scenario as readable text."""
 TEST = "test_regression.py"
-"""and as a pytest test, which fails as long as the bug is there."""
+"""The file of the smallest scenario as a pytest test, which fails until the bug is fixed."""
 
 NOT_VALID_BEFORE = "not valid when it was last done"
-"""Why its turn came early: what an entry's `because` says."""
+"""The value of `EntryRecord.because` for an entry that failed in its last night."""
 
 State = Literal["planned", "running", "done", "skipped", "interrupted"]
 
 _HUNTS = "hunts"
 _REMEMBERED = 30
-"""So many nights decide what comes first in the next."""
+"""How many earlier nights influence the order of the next one."""
 _LOCK_SECONDS = 1.0
-"""How long a night waits for its lock: who looks whether it goes on has it for a moment."""
+"""How long a night waits for its lock, which a reader may hold for a moment."""
 
 
 class TrialRecord(msgspec.Struct, kw_only=True):
-    """What happened in one run of a hunt. It outlasts the run's history."""
+    """The statistics of one run of a hunt, which are kept when its history is deleted."""
 
     symptoms: list[str]
-    """What went wrong (`harness.store.signatures`)."""
+    """The names of the run's failures (`harness.store.signatures`)."""
     faults: dict[str, int]
     """How many faults took effect, by kind. Each operation is a kind: "maintenance:compaction"."""
     aimed: int
@@ -78,49 +77,49 @@ class RunRecord(msgspec.Struct, kw_only=True):
     """One run of an entry."""
 
     folder: str | None = None
-    """In the store, relative to it; None if its process died before there was one."""
+    """The run's directory, relative to the store; None if its process died before creating it."""
     seed: int | None = None
     outcome: Outcome | None = None
-    """None while it goes on, and if it was never judged."""
+    """None while the run is in progress, and if it never got a verdict."""
     seconds: float | None = None
-    """From the start of its process to the end."""
+    """The run's total time, including its set-up and its checkers."""
     expected: bool = False
     """Whether it shows the known result of its entry."""
     trial: TrialRecord | None = None
-    """Set in a hunt, once the run is judged."""
+    """The statistics of a hunt's run, once it has a verdict."""
 
 
 class EntryRecord(msgspec.Struct, kw_only=True):
-    """One line of the plan: what is run, and what has come of it."""
+    """One planned run, or one trial of a hunt, with its results."""
 
     system: str
     world: str
     workload: str
     nemesis: str
     options: list[str] = []
-    """Whatever else the plan says of the run, as on the command line: ["--reads=stale", "--nodes=3"]."""
+    """The run's other options, as on the command line: ["--reads=stale", "--nodes=3"]."""
     seed: int
     seeds: int = 1
-    """In the simulator: so many seeds, from `seed` on. The first that fails is run once more, for its report;
-    if none does, `seed` is."""
+    """How many consecutive seeds the simulator sweeps, from `seed` on. The first failing one, or else `seed`,
+    is run again for a report."""
     known: Known | None = None
     """The row of the survey that it runs."""
     state: State = "planned"
     reason: str = ""
     """Why it was skipped, or what interrupted it."""
     because: str = ""
-    """Why its turn came so early: "failed last night"."""
+    """Why the entry was moved forward in the order, such as `NOT_VALID_BEFORE`."""
     outcome: Outcome | None = None
-    """Of its first run that was not valid, if there is one."""
+    """The outcome of the first run that did not pass, or else of the last run."""
     summary: str = ""
-    """The sentence that goes with the outcome."""
+    """The one-sentence reason for the outcome."""
     judged_seconds: float = 0.0
-    """Of a hunt's trial: how much of the budget was spent when its first outcome was known."""
+    """For a hunt's trial, the seconds of the budget that were spent when its first outcome was known."""
     tried: int = 0
-    """So many of the seeds."""
+    """How many of the seeds have been swept."""
     runs: list[RunRecord] = []
-    """The first, and then, if that failed, or if the entry had failed when it was last done, the same again
-    with its seed: a failure that does not always come is flaky."""
+    """The first run and its reruns. A rerun shows whether a failure is flaky, or whether an earlier one is
+    fixed."""
 
     @property
     def shown(self) -> list[str]:
@@ -140,7 +139,7 @@ class EntryRecord(msgspec.Struct, kw_only=True):
 
     @property
     def outcomes(self) -> list[Outcome]:
-        """Of the runs that were judged; others were interrupted."""
+        """The outcomes of the entry's runs, except for interrupted ones."""
         return [run.outcome for run in self.runs if run.outcome is not None]
 
     @property
@@ -151,15 +150,15 @@ class EntryRecord(msgspec.Struct, kw_only=True):
 
     @property
     def key(self) -> tuple[str, ...]:
-        """What makes it the same as an entry of another night: everything but the seed."""
+        """The identity of the entry across nights: all its options except the seed."""
         return self.system, self.world, self.workload, self.nemesis, *sorted(self.options)
 
 
 class PlanRecord(msgspec.Struct, kw_only=True):
-    """The plan as it was."""
+    """A copy of the night's plan file."""
 
     path: str | None
-    """None: the built-in one."""
+    """None for the built-in plan."""
     text: str
 
 
@@ -175,7 +174,7 @@ class HuntRecord(msgspec.Struct, kw_only=True):
     features: dict[str, list[str]] = {}
     """The workloads, faults and settings that a trial can draw."""
     events: dict[str, str] = {}
-    """`SearchSpace.events`."""
+    """The log text of each event in the search space (`SearchSpace.events`)."""
     left_out: dict[str, str] = {}
     """The faults and settings that no trial can have, each with the reason."""
 
@@ -186,21 +185,21 @@ class HuntRecord(msgspec.Struct, kw_only=True):
 
 
 class NightRecord(msgspec.Struct, kw_only=True):
-    """night.json."""
+    """The contents of night.json: a night's entries, budget and progress."""
 
     format: int = formats.NIGHT
     started: str
     """Local time with offset, ISO 8601."""
     finished: str | None = None
-    """None while it goes on, or if it was interrupted."""
+    """When the night ended. None while it runs, and if it was interrupted."""
     plan: PlanRecord
     budget_seconds: float
     spent_seconds: float = 0.0
-    """Of the budget, so far: a night that is gone on with has the rest."""
+    """The part of the budget that is spent. A resumed night has the rest."""
     versions: dict[str, str]
-    """Of splitbrain, Python, the kernel, and whatever else the runs say of theirs."""
+    """The versions of splitbrain, Python and the kernel, and the checked-out commit."""
     entries: list[EntryRecord]
-    """In the order in which they were to run."""
+    """The entries in their planned order."""
     hunt: HuntRecord | None = None
     """Set if the entries are drawn and not planned."""
 
@@ -234,7 +233,7 @@ def is_hunt(folder: Path) -> bool:
 
 
 def nights(root: Path) -> list[Path]:
-    """The folders of all nights in a store, the newest first."""
+    """Return the directories of all nights in a store, the newest first."""
     folders = [path.parent for path in (root / FOLDER).glob("*/night.json") if not path.parent.is_symlink()]
     return sorted(folders, key=lambda folder: folder.name, reverse=True)
 
@@ -255,7 +254,7 @@ def read_hunts(folder: Path) -> list[NightRecord]:
 
 
 def earlier(root: Path) -> list[NightRecord]:
-    """The last planned nights of a store, the newest first. (A damaged one says nothing.)"""
+    """Return the store's latest nights, the newest first, without hunts and damaged records."""
     records = []
     for folder in islice(filterfalse(is_hunt, nights(root)), _REMEMBERED):
         with suppress(StoreError, FileNotFoundError):
@@ -264,10 +263,11 @@ def earlier(root: Path) -> list[NightRecord]:
 
 
 def read(folder: Path) -> NightRecord:
-    """The record of a night, as it is now (rule 2). Raises StoreError; FileNotFoundError if there is none."""
+    """Return a night's record with its true state (rule 2). Raises StoreError; FileNotFoundError if it has
+    none."""
     before = goes_on(folder)
     record = _load(folder)
-    if not before:  # (who ended after this question may have left a record that says so)
+    if not before:  # a night that ends after the check has saved its final states itself
         for entry in record.entries:
             if entry.state == "running":
                 entry.state, entry.reason = "interrupted", "the night was killed"
@@ -286,17 +286,17 @@ def _load(folder: Path) -> NightRecord:
 
 
 def goes_on(folder: Path) -> bool:
-    """Whether a process is at work on this night."""
+    """Return whether a process is running this night."""
     return file_locks.held(folder / "lock")
 
 
 class Keeper:
-    """Writes the record of a night that goes on. Nobody else can, for as long as this process lives."""
+    """The only writer of a night's record. It holds the night's lock until it is closed."""
 
     def __init__(self, folder: Path, record: NightRecord | None = None) -> None:
-        """`record`: None for the one that is there.
+        """Lock the night, and save `record`, or by default load the stored one.
 
-        Raises StoreError if the night goes on elsewhere, or cannot be read or written.
+        Raises StoreError if another process runs the night, or if it cannot be read or written.
         """
         self.folder = folder
         for directory in (folder, folder / "output"):
@@ -310,7 +310,7 @@ class Keeper:
             self._file.close()
             raise StoreError(f"{folder}: this night is running in another process")
         try:
-            # Not before: whoever had the lock may have written until then.
+            # Load only now, because the lock's last holder may have written until it released it.
             self.record = record or _load(folder)
             self.save()
         except StoreError:
@@ -318,11 +318,11 @@ class Keeper:
             raise
 
     def save(self) -> None:
-        """Write it down. Raises StoreError; then the record before this one is still there."""
+        """Write the record. Raises StoreError, in which case the previous version remains."""
         store.write(self.folder / "night.json", self.record)
 
     def close(self) -> None:
-        """Let others have it."""
+        """Release the night's lock."""
         self._file.close()
 
 

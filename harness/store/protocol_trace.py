@@ -1,7 +1,7 @@
-"""What nodes did, step by step: a file beside the history, for the picture of a run.
+"""The trace of the nodes' protocol steps, a file beside the history from which the report draws its diagram.
 
-A world that looks into nodes tells it, or an adapter that sees their messages (`Transparent`).
-Times are seconds of the run, as in the history.
+It comes from the simulator, or from an adapter that sees the nodes' messages (`Transparent`). Times are
+seconds since the run began, as in the history.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ FILE = "protocol.jsonl"
 
 
 class Step(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One of four. A server is something else from now on (`role` and what follows); a node says something
-    (`to` and what follows); it believes something of a `member`; or it has `ended`."""
+    """One event of a node. It is a change of state (`role` to `commit`), a message (`to` to `arrived`), a
+    change in its view of a `member`, or the end of its process (`ended`)."""
 
     at: float
     node: str
@@ -30,18 +30,18 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
     vote: str = ""
     leader: str = ""
     last: int = 0
-    """The index of the last entry of its log,"""
+    """The index of the last entry of the node's log."""
     terms: tuple[int, ...] = ()
-    """the terms of the last entries, that one included,"""
+    """The terms of the log's last entries, up to and including `last`."""
     commit: int = 0
-    """and how far they are committed."""
+    """The node's commit index."""
 
     to: str = ""
     about: str = ""
-    """vote, log, gossip; or message, of a program whose protocol the harness does not know."""
+    """The message's topic: vote, log or gossip; or message, if the harness does not know the protocol."""
     says: str = ""
     arrived: float | None = None
-    """None: it was lost."""
+    """When the message arrived; None if it was lost."""
 
     member: str = ""
     believes: str = ""
@@ -50,20 +50,21 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
     ended: bool = False
 
     left_out: int = 0
-    """Of the first step: how many steps of the run are not kept."""
+    """In the first step, how many of the run's steps were dropped from the trace."""
 
 
 @runtime_checkable
 class Transparent(Protocol):
-    """A cluster or a system that looks into its nodes."""
+    """A cluster or an adapter that can report its nodes' protocol steps."""
 
     def steps(self) -> Sequence[Mapping[str, Any]]:
-        """What they have done, with the fields of `Step`; in seconds of the event loop's clock."""
+        """Return the steps so far, with the fields of `Step` and with times of the event loop's clock."""
         ...
 
 
 def write(directory: Path, steps: Iterable[Mapping[str, Any]], began: float) -> None:
-    """Into a run's folder, whose time 0 was `began`. Raises OSError."""
+    """Write the trace into a run's directory. `began` is the event loop's time at the run's time 0. Raises
+    OSError."""
 
     def since(time: float | None) -> float | None:
         return None if time is None else round(time - began, 9)
@@ -76,7 +77,8 @@ def write(directory: Path, steps: Iterable[Mapping[str, Any]], began: float) -> 
 
 
 def read(directory: Path) -> Sequence[Step]:
-    """Nothing, if the run has none. Raises OSError, StoreError and msgspec.MsgspecError."""
+    """Return the run's trace, which is empty if it has none. Raises OSError, StoreError and
+    msgspec.MsgspecError."""
     try:
         data = paths.check(directory / FILE).read_bytes()
     except FileNotFoundError:

@@ -1,4 +1,4 @@
-"""A system that is not here: what it said of itself when a run was recorded, to judge the run by."""
+"""Stand-ins for an adapter, built from a run's record, so that the run can be checked without the adapter."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from splitbrain.harness.worlds import Cluster, SetupError
 
 
 class Told(System):
-    """Nothing of it can be started."""
+    """An adapter that only returns the recorded promise and time bounds. It cannot be started."""
 
     def __init__(self, name: str, workload: str, said: SaidRecord) -> None:
         self.name = name
@@ -35,7 +35,7 @@ class Told(System):
 
 
 class ToldReplicated(Told):
-    """One whose nodes were asked for their own copies."""
+    """A `Told` adapter for a run in which the replicas were compared."""
 
     def replicas(self, options: Options) -> Sequence[str]:
         return ()

@@ -28,8 +28,8 @@ EXIT_CODES: Mapping[Outcome, int] = {
 }
 
 KEPT: frozenset[Outcome] = frozenset({"valid", "allowed"})
-"""Outcomes of runs in which every promise was kept. `allowed`: something was seen that a stronger promise
-would forbid, as stale reads where nobody promised fresh ones."""
+"""The outcomes of runs that kept every promise. `allowed` means an anomaly that only a stronger promise
+forbids, such as stale reads where freshness is not promised."""
 
 FAILED: frozenset[Outcome] = frozenset({"invalid", "crashed", "no liveness"})
 """Outcomes that are evidence against the system. Those that are neither kept nor failed show nothing."""
@@ -47,8 +47,8 @@ class MarkRecord(msgspec.Struct, kw_only=True):
 
 
 class SaidRecord(msgspec.Struct, kw_only=True):
-    """What the system and the world said of themselves that the run is judged by. So it can be judged where
-    nobody has the adapter (`harness.store.recorded_system`)."""
+    """The declarations of the adapter and the world that the verdict depends on. With them, a run can be
+    checked without its adapter (`harness.store.recorded_system`)."""
 
     promise: Promise | None
     recovery_bound: float
@@ -56,7 +56,7 @@ class SaidRecord(msgspec.Struct, kw_only=True):
     membership: MembershipBounds | None
     replicated: bool
     capabilities: list[str]
-    """Of the world."""
+    """The capabilities of the world and the adapter."""
 
 
 class JudgingRecord(msgspec.Struct, kw_only=True):
@@ -80,13 +80,13 @@ class TestRecord(Spec, frozen=True, kw_only=True):
     history_format: int = formats.HISTORY
     trace_format: int = formats.TRACE
     name: str
-    """"register-partition"."""
+    """The test's name in the store, such as "register-partition"."""
     started: str
     """Local time with offset, ISO 8601."""
     command: list[str]
-    """The argv that reproduces the run, its seed spelt out."""
+    """The command that reproduces the run, including its seed."""
     adopted: bool = False
-    """Whether the system had been running on them."""
+    """Whether the system was already running on the nodes."""
     promise: str
     """What the system promises of this workload under these options, with its source."""
     marks: list[MarkRecord]
@@ -94,40 +94,41 @@ class TestRecord(Spec, frozen=True, kw_only=True):
     skipped: dict[str, str] = msgspec.field(default_factory=dict)
     """Faults that this world cannot do, and why."""
     besides: list[str] = msgspec.field(default_factory=list)
-    """What the nodes could do beyond their world's own capabilities, if a fault may have needed it."""
+    """The nodes' capabilities beyond those of their world, if a fault may have needed them."""
     forbidden: dict[str, str] = msgspec.field(default_factory=dict)
-    """What kept them from others of these, by capability."""
+    """Why the nodes lack each further capability."""
     shaped_by: str | None = None
-    """What loses and delays packets between nodes, if a fault does and the world has a choice."""
+    """The mechanism that loses and delays packets, if a fault needs one and the world has several."""
     drawn: list[str] = msgspec.field(default_factory=list)
     """Those of the settings in `extra` that the seed has drawn."""
     versions: dict[str, str] = msgspec.field(default_factory=dict)
-    """Of splitbrain, Python, the kernel, the commit that is checked out, and the system, if it tells one."""
+    """The versions of splitbrain, Python, the kernel and, if it reports one, the system; and the checked-out
+    commit."""
     said: SaidRecord | None = None
     judging: JudgingRecord | None = None
 
 
 class ProblemRecord(msgspec.Struct, kw_only=True):
-    """Trouble with the run itself; `kind` as in `harness.run.problems.Problem`."""
+    """A stored `harness.run.problems.Problem`."""
 
     kind: str
     message: str
     at: float | None = None
-    """Of a crash: seconds since the first operation."""
+    """For a crash, the seconds since the first operation."""
 
 
 class Results(msgspec.Struct, kw_only=True):
-    """verdicts.json: what came out."""
+    """The contents of verdicts.json: a run's outcome, verdicts and problems."""
 
     format: int = formats.VERDICTS
     outcome: Outcome
     summary: str
-    """One plain sentence: the weightiest reason for the outcome."""
+    """The most severe reason for the outcome, in one sentence."""
     verdicts: list[Verdict]
     problems: list[ProblemRecord]
     operations: int
-    """Invocations of clients."""
+    """The number of client operations."""
     counts: dict[str, dict[str, int]]
     """Per function: how many ended "ok", "fail", "info", and how many were left "open"."""
     seconds: float
-    """From the first event to the last."""
+    """The time from the first event to the last."""

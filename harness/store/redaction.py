@@ -1,7 +1,7 @@
-"""Secrets in settings and configuration files, hidden before a run's record or page shows them.
+"""Hides the secrets in settings and configuration files, before a run's record or report shows them.
 
-A report is made to be attached to a bug. Secrets are recognised by their names, since the harness knows no
-system's settings.
+Reports get attached to public bug reports. Secrets are recognised by their names, because the harness does
+not know any system's settings.
 """
 
 from __future__ import annotations
@@ -23,24 +23,25 @@ _LINE = re.compile(
 
 
 def setting(name: str, value: str) -> str:
-    """The value of `--setting=NAME=VALUE`, which may be JSON."""
+    """Return the value of a setting, which may be JSON, with its secrets hidden."""
     return HIDDEN if _NAME.search(name) else configuration(value)
 
 
 def assignment(text: str) -> str:
-    """`NAME=VALUE`. Other texts are returned as they are."""
+    """Return `NAME=VALUE` with its secrets hidden. Any other text is returned unchanged."""
     name, equals, value = text.partition("=")
     return f"{name}={setting(name, value)}" if equals else text
 
 
 def argument(word: str) -> str:
-    """One word of a run's command line."""
+    """Return a command-line argument with its secrets hidden."""
     flag, _, given = word.partition("=")
     return f"{flag}={assignment(given)}" if flag in ("--setting", "--upgrade-to") and given else word
 
 
 def configuration(text: str) -> str:
-    """A file of JSON, or of lines that begin with a name. A file without secrets is returned as it is."""
+    """Return a configuration file with its secrets hidden. It may be JSON, or lines that begin with a
+    name."""
     try:
         given = json.loads(text)
     except ValueError:

@@ -1,17 +1,15 @@
-"""What went wrong in a run, in words by which a bug is known again.
+"""Names the symptoms of a failed run, so that the same bug can be recognised in another run.
 
 Rules
 -----
-1. Of two failures of one system an engineer says "the same bug" as long as the same thing went wrong,
-   whoever noticed: an acknowledged write that is gone is that under every workload, nemesis and world, and
-   whichever checker missed it. So checkers' names and kinds of evidence that mean the same have one name
-   here.
-2. One bug shows in several ways, and not in all of them each time. They are told in the order in which one
-   explains the other: who loses a write also shows what was there before it, and nobody loses writes by
-   reading too early. The first is what the run failed of, the others came with it.
-3. What differs from run to run (numbers, nodes, paths) is no part of a name.
+1. A symptom does not depend on the workload, the nemesis, the world or the checker. For example, a lost
+   acknowledged write has one name, whichever checker found it.
+2. One bug can have several symptoms, and not all of them in each run. They are ordered so that an earlier one
+   can explain a later one: a lost write also causes stale reads, but not the reverse. The first symptom is
+   the run's cause.
+3. A name has no numbers, nodes or paths, because these differ from run to run.
 
-A name is also how the index of a store knows a bug of last month: who changes one here makes it look new.
+The index matches old runs by these names, so changing a name makes a known bug look new.
 """
 
 from __future__ import annotations
@@ -39,8 +37,8 @@ BROKEN: Mapping[str, str] = {
     "linearizable": "Not linearizable",
     "set-full": "Elements of the set are wrong",
 }
-"""What a broken promise is called, by checker and kind of evidence, or by the checker alone. What stands
-above explains what stands below; what is not here stands between the transactions and the stale reads."""
+"""The symptom for each checker and kind of evidence, or for a checker alone. An earlier symptom explains a
+later one. Symptoms that are not listed rank between the transactions and the stale reads."""
 
 _BY_KIND = {kind.lower(): name for one, name in BROKEN.items() if (kind := one.partition(" ")[2])}
 _UNLISTED = "transactions"
@@ -54,9 +52,9 @@ _NAME_MAX = 120
 
 
 def symptoms(results: Results) -> list[str]:
-    """What went wrong, the first being what explains the others; nothing where promises were kept.
+    """Return the run's symptoms, the cause first; none if it passed.
 
-    What leaves a run in doubt is told only where nothing is known to have failed.
+    The reasons for an unknown outcome are returned only if nothing has failed.
     """
     if results.outcome in KEPT:
         return []
@@ -65,7 +63,7 @@ def symptoms(results: Results) -> list[str]:
 
 
 def broken_promise(verdict: Verdict) -> list[str]:
-    """How an invalid verdict about a promise is called: a name for each kind of its evidence."""
+    """Return the symptoms of an invalid verdict, one for each kind of its evidence."""
     kinds = [str(one.details["kind"]) for one in verdict.evidence if "kind" in one.details] or [""]
     names = [
         BROKEN.get(f"{verdict.checker} {kind}")
@@ -73,14 +71,14 @@ def broken_promise(verdict: Verdict) -> list[str]:
         or f"{_capitalized(verdict.checker)} broken{f': {kind}' if kind else ''}"
         for kind in kinds
     ]
-    # Where something has a name of its own, the general one says nothing more.
+    # A specific name makes the checker's general one redundant.
     return [name for name in names if name != BROKEN.get(verdict.checker)] or names
 
 
 def general(text: str) -> str:
-    """The first line without what differs from run to run."""
+    """Return the first line of a text, without the numbers, nodes and paths that differ from run to run."""
     line = text.strip().partition("\n")[0]
-    line = re.sub(r"(?<![\w.])/[\w./-]+/", "", line)  # of a path the last part says enough
+    line = re.sub(r"(?<![\w.])/[\w./-]+/", "", line)  # keeps only the last part of a path
     line = re.sub(r"\b0x[0-9a-fA-F]+\b|\b[0-9a-f]{8,}\b", "…", line)
     line = re.sub(r"\bn\d+\b(?:, n\d+\b)*", "a node", line)
     line = re.sub(r"(?<![A-Za-z])\d[\d.,:]*(?<![.,:])", "…", line)
@@ -97,15 +95,18 @@ def _broken(results: Results) -> list[str]:
 
 
 def _violated(problem: ProblemRecord) -> str:
-    """What was seen broken while the run went on: by a follower ("event 12: Stale read on key r3, as the
-    ..."), or by a world that looks inside ("Leader completeness: ...")."""
+    """Return the symptom of a violation that was seen during the run.
+
+    The message is from an online checker ("event 12: Stale read on key r3, ...") or from the simulator
+    ("Leader completeness: ...").
+    """
     match = re.match(r"(?:event \d+: )?(.*?)(?: on key |, |:|$)", problem.message)
     assert match is not None  # it matches everything
     return _BY_KIND.get(match[1].lower(), _capitalized(match[1]))
 
 
 def _failed(results: Results) -> Iterator[str]:
-    """What is no broken promise, and still a failure of the system."""
+    """Yield the symptoms of crashes and of a failure to recover."""
     for problem in results.problems:
         if problem.kind == "crash":
             yield f"{CRASHED}: {_last_words(problem)}"
@@ -118,7 +119,7 @@ def _failed(results: Results) -> Iterator[str]:
 
 
 def _last_words(problem: ProblemRecord) -> str:
-    """How an agent ended, and what it said last: "exit status 1, panic: index out of range"."""
+    """Return a crashed agent's exit status and last log line: "exit status 1, panic: index out of range"."""
     how = re.sub(r"^\S+ ended on its own(?: \d+ times)?: ", "", problem.message)
     status, _, said = how.partition(" (log: ")
     said = said.partition("|")[2].strip()
@@ -126,7 +127,7 @@ def _last_words(problem: ProblemRecord) -> str:
 
 
 def _doubts(results: Results) -> Iterator[str]:
-    if results.outcome == "setup failed":  # which has many reasons: the summary says why
+    if results.outcome == "setup failed":  # its reasons vary too much; the summary has this one
         yield NOT_SET_UP
         return
     for problem in results.problems:
