@@ -49,7 +49,7 @@ def update(root: Path, *, again: bool = False) -> Path:
     with digests.opened(root) as kept:
         seen = nights.look(root, kept)
         try:
-            _write(seen, _stale(seen, again))
+            _write_pages(seen, _list_stale_nights(seen, again))
         except OSError as error:
             raise store.unwritable(root, error) from error
     return root / nights.PAGE
@@ -71,7 +71,7 @@ def refresh(root: Path, terminal: TextIO, *, again: bool = False) -> None:
         terminal.write(f"splitbrain: no index of {root}: {type(error).__name__}: {error}\n")
 
 
-def _stale(seen: Store, again: bool) -> Sequence[str]:
+def _list_stale_nights(seen: Store, again: bool) -> Sequence[str]:
     """Return the nights whose pages are out of date: those with new runs or a newer record, and the last
     one."""
     late = [night.name for night in seen.nights[-_PAGES_KEPT_UP:]]
@@ -80,11 +80,15 @@ def _stale(seen: Store, again: bool) -> Sequence[str]:
     return [
         name
         for name in late
-        if again or name in seen.new or name not in seen.pages or name in before or _is_old(seen.root, name)
+        if again
+        or name in seen.new
+        or name not in seen.pages
+        or name in before
+        or _is_page_older_than_record(seen.root, name)
     ]
 
 
-def _is_old(root: Path, night: str) -> bool:
+def _is_page_older_than_record(root: Path, night: str) -> bool:
     folder = root / nights.FOLDER / night
     try:
         return (folder / "night.json").stat().st_mtime_ns > (folder / nights.PAGE).stat().st_mtime_ns
@@ -92,7 +96,7 @@ def _is_old(root: Path, night: str) -> bool:
         return False
 
 
-def _write(seen: Store, names: Sequence[str]) -> None:
+def _write_pages(seen: Store, names: Sequence[str]) -> None:
     from splitbrain.harness.index.view import view
 
     folders = [seen.root / nights.FOLDER / name for name in names]

@@ -109,14 +109,14 @@ def bugs(nights: Sequence[Night]) -> list[Bug]:
         could = judged & np.isin(series, np.unique(series[mine]))  # rule 2
         could[mine] = True
         tries = np.flatnonzero(could)
-        bug = _followed(system, symptom, runs, mine, tries, nights[-1])
+        bug = _track_bug(system, symptom, runs, mine, tries, nights[-1])
         failed = any(runs[at].outcome in FAILED for at in mine)
-        if failed or not _is_over(bug, runs[mine[-1] + 1 :]):
+        if failed or not _is_doubt_resolved(bug, runs[mine[-1] + 1 :]):
             found.append(bug)
-    return sorted(found, key=_weight)
+    return sorted(found, key=_sort_key)
 
 
-def _is_over(doubt: Bug, since: Sequence[Digest]) -> bool:
+def _is_doubt_resolved(doubt: Bug, since: Sequence[Digest]) -> bool:
     """Return whether a reason for unknown outcomes is to be hidden (rule 5). `since`: the runs after its last
     one."""
     if not doubt.runs:
@@ -131,12 +131,12 @@ def _is_over(doubt: Bug, since: Sequence[Digest]) -> bool:
 _ORDER: Sequence[Status] = ("new", "back", "goes on", "not seen", "not looked for", "mended")
 
 
-def _weight(bug: Bug) -> tuple[object, ...]:
+def _sort_key(bug: Bug) -> tuple[object, ...]:
     newest = -int(bug.mended_in[:8]) if bug.mended_in else 0
     return bug.doubt, _ORDER.index(bug.status), newest, -len(bug.runs), -bug.seen, bug.system, bug.symptom
 
 
-def _chance(seen: int, tried: int, quiet: int) -> float:
+def _estimate_silence_probability(seen: int, tried: int, quiet: int) -> float:
     """Return the probability of `quiet` clean runs after a bug showed in `seen` of `tried` runs (rule 3)."""
     missed = tried - seen + 0.5
     return math.exp(
@@ -144,15 +144,17 @@ def _chance(seen: int, tried: int, quiet: int) -> float:
     )
 
 
-def _enough(seen: int, tried: int, quiet: int) -> int | None:
+def _count_runs_until_fixed(seen: int, tried: int, quiet: int) -> int | None:
     """Return after how many of the `quiet` clean runs the bug counts as fixed, or None if they are too
     few."""
-    if _chance(seen, tried, quiet) >= CHANCE:
+    if _estimate_silence_probability(seen, tried, quiet) >= CHANCE:
         return None
-    return bisect_left(range(quiet), True, key=lambda less: _chance(seen, tried, less) < CHANCE)
+    return bisect_left(
+        range(quiet), True, key=lambda less: _estimate_silence_probability(seen, tried, less) < CHANCE
+    )
 
 
-def _followed(
+def _track_bug(
     system: str, symptom: str, runs: Sequence[Digest], hits: IntArray, tries: IntArray, night: Night
 ) -> Bug:
     """Build a `Bug`. `hits` are the indexes of the runs that showed it, and `tries` of those that could
@@ -160,14 +162,14 @@ def _followed(
     shows = np.searchsorted(tries, hits).tolist()  # the positions of the hits within `tries`
     begun, seen, again = shows[0], 1, False
     for earlier, later in pairwise(shows):
-        if _enough(seen, earlier - begun + 1, later - earlier - 1) is None:
+        if _count_runs_until_fixed(seen, earlier - begun + 1, later - earlier - 1) is None:
             seen += 1
         else:
             begun, seen, again = later, 1, True
     last, tried = shows[-1], shows[-1] - begun + 1
     quiet = len(tries) - last - 1
     lately = range(max(0, len(tries) - LATELY), len(tries))
-    enough = _enough(seen, tried, quiet)
+    enough = _count_runs_until_fixed(seen, tried, quiet)
     first_run, last_run = runs[tries[begun]], runs[tries[last]]
     status: Status
     if last_run.night == night.name:
@@ -190,7 +192,7 @@ def _followed(
         tried=tried,
         silent=runs[tries[last + 1]] if quiet else None,
         quiet=quiet,
-        chance=_chance(seen, tried, quiet),
+        chance=_estimate_silence_probability(seen, tried, quiet),
         lately=[(runs[tries[at]], at in shows[-LATELY:]) for at in lately],
         mended_in="" if enough is None else runs[tries[last + enough]].night,
     )

@@ -42,7 +42,7 @@ def side(seen: Store, name: str) -> Side:
     """
     path = Path(name)
     if (path / "test.json").is_file():
-        return Side(name, [_run(path)])
+        return Side(name, [_read_digest(path)])
     wanted = path.resolve().name if path.is_dir() else name
     plain = re.sub(r"\D", "", wanted)
     for night in reversed(seen.nights):
@@ -66,7 +66,7 @@ def side(seen: Store, name: str) -> Side:
     )
 
 
-def _run(folder: Path) -> Digest:
+def _read_digest(folder: Path) -> Digest:
     run = folder.resolve()
     try:
         results = store.read_results(folder)
@@ -77,42 +77,42 @@ def _run(folder: Path) -> Digest:
 
 def lines(before: Side, after: Side) -> Iterator[str]:
     """Yield the differences between the two sides, as lines of text."""
-    yield f"{_told(before)} → {_told(after)}"
-    old, new = _by_series(before.runs), _by_series(after.runs)
+    yield f"{_describe_side(before)} → {_describe_side(after)}"
+    old, new = _group_by_series(before.runs), _group_by_series(after.runs)
     both = old.keys() & new.keys()
     if both:
-        changed = list(_outcomes(old, new, both))
+        changed = list(_compare_symptoms(old, new, both))
         yield from changed or ["Each promise was kept, or broken, as often as before."]
-        yield from _figures(
+        yield from _compare_metrics(
             [run for series in both for run in old[series]], [run for series in both for run in new[series]]
         )
     else:
         yield "The two sides have no test in common, so there is nothing to compare."
     for alone, name in ((old.keys() - new.keys(), before.name), (new.keys() - old.keys(), after.name)):
         if alone:
-            yield f"Only in {name}: {'; '.join(sorted(_called(series) for series in alone))}"
+            yield f"Only in {name}: {'; '.join(sorted(_describe_series(series) for series in alone))}"
 
 
-def _told(one: Side) -> str:
+def _describe_side(one: Side) -> str:
     return f"{one.name} ({words.counted(len(one.runs), 'run')})"
 
 
 _Runs = Mapping[tuple[str, ...], Sequence[Digest]]
 
 
-def _by_series(runs: Sequence[Digest]) -> _Runs:
+def _group_by_series(runs: Sequence[Digest]) -> _Runs:
     found: defaultdict[tuple[str, ...], list[Digest]] = defaultdict(list)
     for run in runs:
         found[run.series].append(run)
     return found
 
 
-def _called(series: tuple[str, ...]) -> str:
+def _describe_series(series: tuple[str, ...]) -> str:
     system, world, workload, nemesis, options = series
     return f"{', '.join(filter(None, (workload, nemesis, options)))} ({words.place_text(system, world)})"
 
 
-def _outcomes(old: _Runs, new: _Runs, both: set[tuple[str, ...]]) -> Iterator[str]:
+def _compare_symptoms(old: _Runs, new: _Runs, both: set[tuple[str, ...]]) -> Iterator[str]:
     """Yield a line for each symptom whose frequency differs, over the common tests that ever showed it."""
     shown = dict.fromkeys(
         symptom
@@ -123,8 +123,8 @@ def _outcomes(old: _Runs, new: _Runs, both: set[tuple[str, ...]]) -> Iterator[st
     )
     for symptom in shown:
         where = [s for s in both if any(symptom in run.symptoms for run in [*old[s], *new[s]])]
-        seen, tried = _counted(old, where, symptom)
-        again, tried_again = _counted(new, where, symptom)
+        seen, tried = _count_sightings(old, where, symptom)
+        again, tried_again = _count_sightings(new, where, symptom)
         if seen * tried_again == again * tried:
             continue
         chance = unlike(seen, tried, again, tried_again)
@@ -132,7 +132,7 @@ def _outcomes(old: _Runs, new: _Runs, both: set[tuple[str, ...]]) -> Iterator[st
         yield f"{symptom}: in {seen} of {tried} runs before, in {again} of {tried_again} now{doubt}"
 
 
-def _counted(runs: _Runs, where: Sequence[tuple[str, ...]], symptom: str) -> tuple[int, int]:
+def _count_sightings(runs: _Runs, where: Sequence[tuple[str, ...]], symptom: str) -> tuple[int, int]:
     mine = [
         run for series in where for run in runs[series] if run.outcome in FAILED or run.outcome in store.KEPT
     ]
@@ -147,13 +147,13 @@ def unlike(seen: int, tried: int, again: int, tried_again: int) -> float:
     return sum(way for way in ways if way <= ways[seen]) / comb(total, hits)
 
 
-def _figures(old: Sequence[Digest], new: Sequence[Digest]) -> Iterator[str]:
+def _compare_metrics(old: Sequence[Digest], new: Sequence[Digest]) -> Iterator[str]:
     before, after = figures.medians(old), figures.medians(new)
     for key in sorted(before.keys() & after.keys()):
-        for name, (said, _) in FIGURES.items():
+        for name, (label, _) in FIGURES.items():
             one, other = before[key].get(name), after[key].get(name)
             if one and other and max(one / other, other / one) >= TOLD:
                 yield (
-                    f"{words.key_text(key)}, {words.place_text(key[0], key[1])}: {said} "
+                    f"{words.key_text(key)}, {words.place_text(key[0], key[1])}: {label} "
                     f"{words.figure_text(name, one)} → {words.figure_text(name, other)}"
                 )

@@ -29,8 +29,8 @@ FILE = "runs.jsonl"
 _LOCK_SECONDS = 10.0
 _NODES, _NODES_OF_MANY = 5, 3
 """The default node counts for one and for several datacenters, which a digest does not mention."""
-_APART = ("--reads=", "--datacenters=", "--nodes=", "--servers=", "--setting=")
-_SAID_MAX = 400
+_DISTINGUISHING = ("--reads=", "--datacenters=", "--nodes=", "--servers=", "--setting=")
+_SUMMARY_LENGTH_MAX = 400
 
 
 class Digest(msgspec.Struct, kw_only=True, omit_defaults=True, gc=False):
@@ -95,13 +95,13 @@ def digest(run: str, night: str, test: TestRecord, results: Results) -> Digest:
         world=test.world,
         workload=test.workload,
         nemesis=test.nemesis,
-        options=apart(_options(test)),
+        options=apart(_list_options(test)),
         outcome=results.outcome,
         symptoms=tuple(symptoms(results)),
-        said="" if results.outcome == "valid" else results.summary[:_SAID_MAX],
+        said="" if results.outcome == "valid" else results.summary[:_SUMMARY_LENGTH_MAX],
         seconds=round(results.seconds, 3),
         operations=results.operations,
-        figures=_measured(results),
+        figures=_read_metrics(results),
     )
 
 
@@ -131,10 +131,10 @@ def version_of(test: TestRecord) -> str:
 def apart(options: Iterable[str]) -> str:
     """Return, as one text, the options that change what a run tests. Those for its length and speed are left
     out."""
-    return " ".join(sorted(one for one in options if one.startswith(_APART)))
+    return " ".join(sorted(one for one in options if one.startswith(_DISTINGUISHING)))
 
 
-def _options(test: TestRecord) -> Iterator[str]:
+def _list_options(test: TestRecord) -> Iterator[str]:
     if test.reads != "consistent":
         yield f"--reads={test.reads}"
     nodes = len(test.nodes) // test.datacenters
@@ -147,15 +147,15 @@ def _options(test: TestRecord) -> Iterator[str]:
     yield from (f"--setting={name}={value}" for name, value in test.extra.items() if name not in test.drawn)
 
 
-def _measured(results: Results) -> dict[str, float]:
+def _read_metrics(results: Results) -> dict[str, float]:
     """Return the metrics in the verdicts' details, or none if the details have an unexpected form."""
     try:
-        return dict(_figures(results))
+        return dict(_extract_metrics(results))
     except (AttributeError, TypeError, ValueError):  # a user's checker, or one of another release
         return {}
 
 
-def _figures(results: Results) -> Iterator[tuple[str, float]]:
+def _extract_metrics(results: Results) -> Iterator[tuple[str, float]]:
     details: dict[str, dict[str, Any]] = {one.checker: one.details for one in results.verdicts}
     performance = details.get("performance", {})
     latency = performance.get("latency ms", {})
@@ -177,7 +177,7 @@ class Digests:
 
     def __init__(self, path: Path, file: IO[bytes]) -> None:
         self._file = file
-        self.by_run = {one.run: one for one in _decoded(path, file.read())}
+        self.by_run = {one.run: one for one in _decode_lines(path, file.read())}
         """The digests that the file had when it was opened."""
 
     def add(self, new: Iterable[Digest]) -> None:
@@ -216,7 +216,7 @@ def read(root: Path) -> dict[str, Digest]:
     """Return the store's digests by run, without taking the lock. Raises StoreError."""
     path = paths.check(root / FILE)
     try:
-        return {one.run: one for one in _decoded(path, path.read_bytes())}
+        return {one.run: one for one in _decode_lines(path, path.read_bytes())}
     except FileNotFoundError:
         return {}
     except OSError as error:
@@ -226,7 +226,7 @@ def read(root: Path) -> dict[str, Digest]:
 _decoder = msgspec.json.Decoder(Digest)
 
 
-def _decoded(path: Path, lines: bytes) -> list[Digest]:
+def _decode_lines(path: Path, lines: bytes) -> list[Digest]:
     """Return the undamaged lines. Raises NewerFormat."""
     try:
         found = _decoder.decode_lines(lines)

@@ -71,19 +71,22 @@ def grids(nights: Sequence[Night], planned: NightRecord | None) -> list[Grid]:
     for night in nights[-LOOKED_BACK:]:
         for run in night.runs:
             (tonight if night is nights[-1] else earlier)[run.series].append(run)
-    waiting = _waiting(planned) if planned is not None else {}
+    waiting = _index_entries(planned) if planned is not None else {}
     places = dict.fromkeys([*tonight, *waiting, *earlier])
     cells = {
-        place: _cell(tonight.get(place, []), waiting.get(place), earlier.get(place, [])) for place in places
+        place: _build_cell(tonight.get(place, []), waiting.get(place), earlier.get(place, []))
+        for place in places
     }
     found = [
-        _grid(system, world, {place: cell for place, cell in cells.items() if place[:2] == (system, world)})
+        _build_grid(
+            system, world, {place: cell for place, cell in cells.items() if place[:2] == (system, world)}
+        )
         for system, world in dict.fromkeys(place[:2] for place in places)
     ]
-    return sorted(found, key=lambda grid: _weight(cell for row in grid.rows for cell in row.cells))
+    return sorted(found, key=lambda grid: _sort_key(cell for row in grid.rows for cell in row.cells))
 
 
-def _cell(runs: Sequence[Digest], entry: EntryRecord | None, before: Sequence[Digest]) -> Cell:
+def _build_cell(runs: Sequence[Digest], entry: EntryRecord | None, before: Sequence[Digest]) -> Cell:
     return Cell(
         runs=sorted(runs, key=lambda run: WEIGHT.index(run.outcome)),
         entry=None if runs else entry,
@@ -92,12 +95,12 @@ def _cell(runs: Sequence[Digest], entry: EntryRecord | None, before: Sequence[Di
     )
 
 
-def _weight(cells: Iterable[Cell | None]) -> tuple[int, ...]:
+def _sort_key(cells: Iterable[Cell | None]) -> tuple[int, ...]:
     """Return a sort key that puts the most severe outcomes of this night first."""
     return tuple(sorted(WEIGHT.index(cell.outcome) for cell in cells if cell and cell.outcome)) or (99,)
 
 
-def _waiting(planned: NightRecord) -> dict[_Series, EntryRecord]:
+def _index_entries(planned: NightRecord) -> dict[_Series, EntryRecord]:
     """Return the planned entries by the series of their runs."""
     return {
         (entry.system, entry.world, entry.workload, entry.nemesis, apart(entry.shown)): entry
@@ -105,7 +108,7 @@ def _waiting(planned: NightRecord) -> dict[_Series, EntryRecord]:
     }
 
 
-def _grid(system: str, world: str, cells: Mapping[_Series, Cell]) -> Grid:
+def _build_grid(system: str, world: str, cells: Mapping[_Series, Cell]) -> Grid:
     known = {nemesis: place for place, nemesis in enumerate(NIGHTLY)}
     nemeses = sorted({place[3] for place in cells}, key=lambda one: (known.get(one, len(known)), one))
     rows = [
@@ -116,4 +119,4 @@ def _grid(system: str, world: str, cells: Mapping[_Series, Cell]) -> Grid:
         )
         for workload, options in sorted({(place[2], place[4]) for place in cells})
     ]
-    return Grid(system, world, nemeses, sorted(rows, key=lambda row: _weight(row.cells)))
+    return Grid(system, world, nemeses, sorted(rows, key=lambda row: _sort_key(row.cells)))

@@ -42,11 +42,11 @@ class Cause:
         first = min(one.judged_seconds for one in self.trials)
         reruns = len(self.example.trial_runs) - 1
         repeats = (
-            f"It repeated in {_repeats(self.example)} of {_counted(reruns, 'rerun')}."
+            f"It repeated in {_count_repeats(self.example)} of {_pluralize(reruns, 'rerun')}."
             if reruns
             else "The hunt ended before a rerun."
         )
-        return f"In {_counted(len(self.trials), 'trial')}, first after {clock(first)}. {repeats}"
+        return f"In {_pluralize(len(self.trials), 'trial')}, first after {clock(first)}. {repeats}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,23 +84,23 @@ class Summary:
             return "No trial has ended, so nothing was tested."
         failed = sum(len(cause.trials) for cause in self.failures)
         parts = [
-            f"{failed} failed" + f" ({_counted(len(self.failures), 'cause')})" * bool(failed),
+            f"{failed} failed" + f" ({_pluralize(len(self.failures), 'cause')})" * bool(failed),
             f"{self.outcomes['valid']} valid",
             *([f"{self.outcomes['allowed']} allowed"] if self.outcomes["allowed"] else []),
             f"{total - self.judged} without a verdict",
         ]
-        return f"{_counted(total, 'trial')} in {clock(self.seconds)}: {', '.join(parts)}."
+        return f"{_pluralize(total, 'trial')} in {clock(self.seconds)}: {', '.join(parts)}."
 
     @property
     def coverage(self) -> Iterator[tuple[str, str]]:
         """Yield a heading and a text for what was tried, and for what was not."""
         if self.outcomes:
             rate = 60 * self.faults.total() / max(self.seconds, 1.0)
-            kinds = f": {_listed(self.faults)}" if self.faults else ""
+            kinds = f": {_format_counts(self.faults)}" if self.faults else ""
             yield "Faults that took effect", f"{self.faults.total():,}, or {rate:.0f} a minute{kinds}"
         for group, counts in self.tried.items():
             if counts:
-                yield f"Trials by {group}", _listed(counts)
+                yield f"Trials by {group}", _format_counts(counts)
         for heading, names in self.gaps.items():
             if names and self.outcomes:
                 yield heading, "; ".join(names)
@@ -123,12 +123,12 @@ def summarize(record: NightRecord) -> Summary:
                 outcomes["unknown"] += 1
                 doubts[entry.reason].append(entry)
             continue
-        outcome, trial = entry.trial_runs[0].outcome or "unknown", _first(entry)
+        outcome, trial = entry.trial_runs[0].outcome or "unknown", _get_first_trial(entry)
         outcomes[outcome] += 1
         if outcome not in KEPT:
             (failures if outcome in FAILED else doubts)[trial.cause].append(entry)
         if outcome != "setup failed":
-            for group, name in dict.fromkeys(_choices(entry)):
+            for group, name in dict.fromkeys(_list_choices(entry)):
                 tried[group][name] += 1
         for run in entry.trial_runs:
             faults.update(run.trial.faults if run.trial is not None else {})
@@ -142,7 +142,9 @@ def summarize(record: NightRecord) -> Summary:
         "Never drawn": [name for names in hunt.features.values() for name in names if name not in drawn],
         "Left out": [f"{name} ({why})" for name, why in hunt.left_out.items()],
     }
-    return Summary(record.spent_seconds, outcomes, _causes(failures), _causes(doubts), tried, faults, gaps)
+    return Summary(
+        record.spent_seconds, outcomes, _build_causes(failures), _build_causes(doubts), tried, faults, gaps
+    )
 
 
 def lines(summary: Summary, root: Path) -> Iterator[str]:
@@ -154,9 +156,9 @@ def lines(summary: Summary, root: Path) -> Iterator[str]:
         yield f"  report: {root / str(cause.run) / 'report.html'}"
         yield f"  again:  {cause.command}"
         for symptom, runs in cause.others.items():
-            yield f"  also, in {_counted(len(runs), 'run')}: {symptom} ({root / runs[0] / 'report.html'})"
+            yield f"  also, in {_pluralize(len(runs), 'run')}: {symptom} ({root / runs[0] / 'report.html'})"
     for cause in summary.doubts:
-        yield from ("", f"No verdict in {_counted(len(cause.trials), 'trial')}: {cause.name}")
+        yield from ("", f"No verdict in {_pluralize(len(cause.trials), 'trial')}: {cause.name}")
         yield f"  report: {root / cause.run / 'report.html'}" if cause.run else f"  again:  {cause.command}"
     if summary.outcomes:
         yield ""
@@ -169,7 +171,7 @@ def progress_line(record: NightRecord, number: int, position: int) -> str:
     run = entry.trial_runs[position]
     assert run.trial is not None
     name = f"trial {number + 1}" + f", rerun {position}" * bool(position)
-    faults = _counted(sum(run.trial.faults.values()), "fault")
+    faults = _pluralize(sum(run.trial.faults.values()), "fault")
     cause = "" if run.outcome in KEPT else f": {'; '.join(run.trial.symptoms)}"
     return (
         f"[{clock(record.spent_seconds)}/{clock(record.budget_seconds)}] {name}: {entry.workload}, "
@@ -186,9 +188,9 @@ def clock(seconds: float) -> str:
 _GROUPS = ("workload", "node count", "fault", "target", "moment", "setting")
 
 
-def _choices(entry: EntryRecord) -> Iterator[tuple[str, str]]:
+def _list_choices(entry: EntryRecord) -> Iterator[tuple[str, str]]:
     yield "workload", entry.workload
-    yield from (("node count", count) for count in _values(entry, "nodes"))
+    yield from (("node count", count) for count in _list_option_values(entry, "nodes"))
     for name in entry.nemesis.split(","):
         kind, _, target = name.partition(":")
         is_work = kind == MAINTENANCE.name and target not in ("", "leader", "one", "all")
@@ -196,37 +198,37 @@ def _choices(entry: EntryRecord) -> Iterator[tuple[str, str]]:
         if kind in KINDS and target and not is_work:
             yield "target", name
     yield from (("moment", moment) for moment in _list_moments(entry))
-    yield from (("setting", text) for text in _values(entry, "setting"))
+    yield from (("setting", text) for text in _list_option_values(entry, "setting"))
 
 
 def _list_moments(entry: EntryRecord) -> list[str]:
     """Return the trial's moment without its delay, if it has one."""
-    return [re.sub(r"^(\w+)\+[\d.]+", r"\1", moment) for moment in _values(entry, "moment")]
+    return [re.sub(r"^(\w+)\+[\d.]+", r"\1", moment) for moment in _list_option_values(entry, "moment")]
 
 
-def _values(entry: EntryRecord, option: str) -> list[str]:
+def _list_option_values(entry: EntryRecord, option: str) -> list[str]:
     return [word.partition("=")[2] for word in entry.shown if word.startswith(f"--{option}=")]
 
 
-def _first(entry: EntryRecord) -> TrialRecord:
+def _get_first_trial(entry: EntryRecord) -> TrialRecord:
     trial = entry.trial_runs[0].trial
     assert trial is not None
     return trial
 
 
-def _repeats(entry: EntryRecord) -> int:
+def _count_repeats(entry: EntryRecord) -> int:
     """Count the reruns that show the cause of the trial's failure."""
     reruns = [run.trial for run in entry.trial_runs[1:] if run.trial is not None]
-    return sum(_first(entry).cause in trial.symptoms for trial in reruns)
+    return sum(_get_first_trial(entry).cause in trial.symptoms for trial in reruns)
 
 
-def _causes(trials: Mapping[str, Sequence[EntryRecord]]) -> list[Cause]:
+def _build_causes(trials: Mapping[str, Sequence[EntryRecord]]) -> list[Cause]:
     """Return a cause for each group, the most frequent first."""
     causes = [
         Cause(
             name,
             some,
-            max(some, key=lambda one: (_repeats(one), len(one.trial_runs))),
+            max(some, key=lambda one: (_count_repeats(one), len(one.trial_runs))),
             _find_others(name, some),
         )
         for name, some in trials.items()
@@ -244,9 +246,9 @@ def _find_others(cause: str, trials: Sequence[EntryRecord]) -> dict[str, list[st
     return dict(others)
 
 
-def _listed(counts: Counter[str]) -> str:
+def _format_counts(counts: Counter[str]) -> str:
     return ", ".join(f"{name} ({number:,})" for name, number in sorted(counts.items()))
 
 
-def _counted(number: int, thing: str) -> str:
+def _pluralize(number: int, thing: str) -> str:
     return f"{number:,} {thing}{'s' * (number != 1)}"

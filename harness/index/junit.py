@@ -14,7 +14,7 @@ from splitbrain.harness.index.digests import Digest
 from splitbrain.harness.index.view import View
 from splitbrain.harness.store import KEPT
 
-_UNSPEAKABLE = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+_INVALID_IN_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 """The characters that XML cannot represent, even as escapes."""
 
 _COUNTS = {"tests": "testcase", "failures": "failure", "errors": "error", "skipped": "skipped"}
@@ -27,10 +27,10 @@ def text(view: View) -> str:
         suite.set("timestamp", view.nights[-1].began.isoformat())
     names: Counter[str] = Counter()
     for run in view.runs:
-        _run(suite, run, names)
-    for name, why in _without_verdict(view):
-        case = SubElement(suite, "testcase", classname="splitbrain", name=_said(name))
-        SubElement(case, "skipped", message=_said(why))
+        _add_test_case(suite, run, names)
+    for name, why in _list_skipped_cases(view):
+        case = SubElement(suite, "testcase", classname="splitbrain", name=_sanitize(name))
+        SubElement(case, "skipped", message=_sanitize(why))
     for attribute, tag in _COUNTS.items():
         suite.set(attribute, str(sum(1 for _ in suite.iter(tag))))
     suite.set("time", f"{sum(run.seconds for run in view.runs):.3f}")
@@ -40,21 +40,25 @@ def text(view: View) -> str:
     return ElementTree.tostring(suites, encoding="unicode", xml_declaration=True) + "\n"
 
 
-def _run(suite: Element, run: Digest, names: Counter[str]) -> None:
-    name = _said(words.name_of(run))
+def _add_test_case(suite: Element, run: Digest, names: Counter[str]) -> None:
+    name = _sanitize(words.name_of(run))
     names[name] += 1
     if names[name] > 1:  # CI systems merge cases that have the same name
         name = f"{name} ({names[name]})"
     case = SubElement(
-        suite, "testcase", classname=_said(f"{run.system}.{run.world}"), name=name, time=f"{run.seconds:.3f}"
+        suite,
+        "testcase",
+        classname=_sanitize(f"{run.system}.{run.world}"),
+        name=name,
+        time=f"{run.seconds:.3f}",
     )
     if run.outcome not in KEPT:
         how = "failure" if run.outcome in FAILED else "error"
-        told = SubElement(case, how, type=run.outcome, message=_said("; ".join(run.symptoms)))
-        told.text = _said(f"{run.said}\n{run.run}/report.html")
+        element = SubElement(case, how, type=run.outcome, message=_sanitize("; ".join(run.symptoms)))
+        element.text = _sanitize(f"{run.said}\n{run.run}/report.html")
 
 
-def _without_verdict(view: View) -> Iterator[tuple[str, str]]:
+def _list_skipped_cases(view: View) -> Iterator[tuple[str, str]]:
     for entry in view.planned.entries if view.planned is not None else ():
         if entry.state in ("skipped", "planned", "interrupted"):
             yield ", ".join([entry.workload, entry.nemesis, *entry.shown]), entry.reason or entry.state
@@ -62,5 +66,5 @@ def _without_verdict(view: View) -> Iterator[tuple[str, str]]:
         yield one.run, f"{one.state}{f': {one.why}' if one.why else ''}"
 
 
-def _said(text: str) -> str:
-    return _UNSPEAKABLE.sub("�", text)
+def _sanitize(text: str) -> str:
+    return _INVALID_IN_XML.sub("�", text)

@@ -100,9 +100,9 @@ def look(root: Path, kept: Digests | None = None) -> Store:
     """Return a snapshot of the store. If `kept` is given, append the digests of new runs to it. Raises
     StoreError."""
     paths.check(root / FOLDER)
-    there = frozenset(_folders(root))
+    there = frozenset(_list_run_directories(root))
     known = digests.read(root) if kept is None else kept.by_run
-    new, unjudged = _read(root, there, known)
+    new, unjudged = _read_new_runs(root, there, known)
     if kept is not None:
         try:
             kept.add(new)
@@ -116,7 +116,9 @@ def look(root: Path, kept: Digests | None = None) -> Store:
     for folder in record.nights(root):  # a planned night is shown even if it has no run
         nights.setdefault(folder.name, Night(folder.name))
     ordered = [nights[name] for name in sorted(nights)]
-    return Store(root, ordered, unjudged, there, _pages(root), frozenset(one.night for one in new))
+    return Store(
+        root, ordered, unjudged, there, _list_nights_with_pages(root), frozenset(one.night for one in new)
+    )
 
 
 def time_of(stamp: str) -> datetime:
@@ -127,7 +129,7 @@ def time_of(stamp: str) -> datetime:
 # --- Reading the store -------------------------------------------------------------------------------------
 
 
-def _folders(root: Path) -> Iterator[str]:
+def _list_run_directories(root: Path) -> Iterator[str]:
     """Yield the directories of all runs, relative to the store. It opens no file, so it is fast on a large
     store."""
     try:
@@ -144,7 +146,7 @@ def _folders(root: Path) -> Iterator[str]:
                     yield f"{test}/{one.name}"
 
 
-def _pages(root: Path) -> frozenset[str]:
+def _list_nights_with_pages(root: Path) -> frozenset[str]:
     """Return the nights that have a page."""
     try:
         with os.scandir(root / FOLDER) as found:
@@ -155,12 +157,14 @@ def _pages(root: Path) -> frozenset[str]:
         return frozenset()
 
 
-def _read(root: Path, there: frozenset[str], known: dict[str, Digest]) -> tuple[list[Digest], list[Unjudged]]:
+def _read_new_runs(
+    root: Path, there: frozenset[str], known: dict[str, Digest]
+) -> tuple[list[Digest], list[Unjudged]]:
     """Read the runs that have no digest. Return the digests of those with a verdict, and the others."""
     new: list[Digest] = []
     unjudged: list[Unjudged] = []
     unread = sorted(there - known.keys(), key=lambda run: run.rpartition("/")[2])
-    night_of = _nights(root, known.values()) if unread else None
+    night_of = _make_night_finder(root, known.values()) if unread else None
     for run in unread:
         assert night_of is not None
         folder = root / run
@@ -169,7 +173,7 @@ def _read(root: Path, there: frozenset[str], known: dict[str, Digest]) -> tuple[
             test = store.read_test(folder)
             new.append(digests.digest(run, night_of(run), test, store.read_results(folder)))
         except FileNotFoundError as error:
-            state, why = _unfinished(folder, str(error.filename))
+            state, why = _explain_missing_verdict(folder, str(error.filename))
             unjudged.append(Unjudged(run, state, why, test))
         except NewerFormat:
             raise
@@ -178,9 +182,9 @@ def _read(root: Path, there: frozenset[str], known: dict[str, Digest]) -> tuple[
     return new, unjudged
 
 
-def _unfinished(folder: Path, missing: str) -> tuple[State, str]:
+def _explain_missing_verdict(folder: Path, missing: str) -> tuple[State, str]:
     if file_locks.held(folder / store.LOCK):
-        return "goes on", _so_far(folder / "history.jsonl")
+        return "goes on", _describe_progress(folder / "history.jsonl")
     if missing.endswith("test.json"):
         return "damaged", "test.json is missing: the run was stopped before it began"
     if not (folder / "history.jsonl").exists():
@@ -188,7 +192,7 @@ def _unfinished(folder: Path, missing: str) -> tuple[State, str]:
     return "ended early", "before it was judged"
 
 
-def _so_far(history: Path) -> str:
+def _describe_progress(history: Path) -> str:
     """Return a run's progress from its last event, such as "12 s, 2,408 events"; "" before the first
     event."""
     try:
@@ -201,7 +205,7 @@ def _so_far(history: Path) -> str:
         return ""
 
 
-def _nights(root: Path, known: Iterable[Digest]) -> Callable[[str], str]:
+def _make_night_finder(root: Path, known: Iterable[Digest]) -> Callable[[str], str]:
     """Return a function that maps a run to its night. Call it for the runs in the order of their start
     times."""
     records = [folder.name for folder in record.nights(root)]  # the newest first
@@ -230,7 +234,7 @@ def _nights(root: Path, known: Iterable[Digest]) -> Callable[[str], str]:
                 return name
         before = bisect_right(names, stamp)
         last = names[before - 1] if before else None
-        if last is not None and last not in records and _noon(last) == _noon(stamp):
+        if last is not None and last not in records and _last_noon_date(last) == _last_noon_date(stamp):
             return last
         names.insert(before, stamp)
         return stamp
@@ -238,7 +242,7 @@ def _nights(root: Path, known: Iterable[Digest]) -> Callable[[str], str]:
     return night_of
 
 
-def _noon(stamp: str) -> str:
+def _last_noon_date(stamp: str) -> str:
     """Return the date of the last noon before a timestamp."""
     return (time_of(stamp) - timedelta(hours=12)).strftime("%Y%m%d")
 

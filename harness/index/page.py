@@ -43,7 +43,7 @@ def page(view: View, *, within: bool, live: bool = False) -> str:
     shown = [bug for bug in view.bugs if bug.status in words.OPEN]
     mended = [bug for bug in view.bugs if bug.status == "mended"]
     late = {night.name for night in view.nights[-_LATE:]}
-    trends = list(_trends(view.lines))
+    trends = list(_draw_trends(view.lines))
     return pages.render(
         _HERE / "page.html",
         {"page": (_HERE / "page.js").read_text(encoding="utf-8")},
@@ -61,8 +61,8 @@ def page(view: View, *, within: bool, live: bool = False) -> str:
         trends=trends,
         changes=[(key, line) for key, mine in view.lines.items() for line in mine if line.worse is not None],
         figures={name: said for name, said in FIGURES.items() if any(name in drawn for _, drawn in trends)},
-        months=_months(view.store, up),
-        latest=[_square(view.store, night, up) for night in reversed(view.store.nights[-_LATE:])],
+        months=_group_by_month(view.store, up),
+        latest=[_build_square(view.store, night, up) for night in reversed(view.store.nights[-_LATE:])],
         report=report,
         report_in=report_in,
         runs_shown=_RUNS_SHOWN,
@@ -80,17 +80,17 @@ class Square:
     href: str | None
 
 
-def _square(seen: Store, night: Night, up: str) -> Square:
+def _build_square(seen: Store, night: Night, up: str) -> Square:
     tones = {words.TONES[run.outcome] for run in night.runs}
     tone: Tone = "bad" if "bad" in tones else "doubt" if "doubt" in tones or not tones else "good"
     href = f"{up}{record.FOLDER}/{night.name}/{PAGE}" if night.name in seen.pages else None
     return Square(night, tone, words.outcomes_text(night.runs), href)
 
 
-def _months(seen: Store, up: str) -> Sequence[tuple[str, Sequence[Square]]]:
+def _group_by_month(seen: Store, up: str) -> Sequence[tuple[str, Sequence[Square]]]:
     """Return the squares of all nights, grouped by month, the newest month first."""
     months = [
-        (f"{month[:4]}-{month[4:]}", [_square(seen, night, up) for night in some])
+        (f"{month[:4]}-{month[4:]}", [_build_square(seen, night, up) for night in some])
         for month, some in groupby(seen.nights, key=lambda night: night.name[:6])
     ]
     return months[::-1]
@@ -111,14 +111,14 @@ class Trend:
 WIDTH, HEIGHT = 96, 26
 
 
-def _trends(lines: Mapping[Key, Sequence[Line]]) -> Iterator[tuple[Key, Mapping[str, Trend]]]:
+def _draw_trends(lines: Mapping[Key, Sequence[Line]]) -> Iterator[tuple[Key, Mapping[str, Trend]]]:
     for key, mine in sorted(lines.items()):
-        drawn = {line.figure: _drawn(line) for line in mine if line.last is not None}
+        drawn = {line.figure: _draw_sparkline(line) for line in mine if line.last is not None}
         if drawn:
             yield key, drawn
 
 
-def _drawn(line: Line) -> Trend:
+def _draw_sparkline(line: Line) -> Trend:
     """Return the sparkline of a metric, scaled from 0 to its maximum, with the nights evenly spaced."""
     assert line.last is not None
     high = max(value for value in line.values if value is not None) or 1.0

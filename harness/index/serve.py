@@ -69,15 +69,15 @@ class _Handler(SimpleHTTPRequestHandler):
         super().__init__(*arguments, directory=str(pages.root))  # type: ignore[arg-type]
 
     def do_GET(self) -> None:
-        if not self._from_here():
+        if not self._check_host():
             return
         path = unquote(urlsplit(self.path).path)
         if path in ("/", f"/{nights.PAGE}"):
-            self._store()
-        elif (file := self._file()) is None:
+            self._send_store_page()
+        elif (file := self._resolve_file()) is None:
             self._refuse()
         elif self._is_unfinished_report(file):
-            self._report(file.parent)
+            self._send_report(file.parent)
         else:
             super().do_GET()
 
@@ -102,7 +102,7 @@ class _Handler(SimpleHTTPRequestHandler):
     def _refuse(self) -> None:
         self.send_error(HTTPStatus.NOT_FOUND, "Only the store's pages and logs are served")
 
-    def _file(self) -> Path | None:
+    def _resolve_file(self) -> Path | None:
         """Return the requested page or log, which may not exist; None for any other request (rule 5)."""
         try:
             asked = Path(self.translate_path(self.path))
@@ -116,14 +116,14 @@ class _Handler(SimpleHTTPRequestHandler):
         is_public = file.name in (REPORT, nights.PAGE) or file.match("nodes/*/log")
         return file if is_public and paths.may_follow(file, self._pages.root) else None
 
-    def _from_here(self) -> bool:
+    def _check_host(self) -> bool:
         """Return whether the request names this machine as its host. If not, refuse it (rule 4)."""
         if self.headers.get("Host", "").partition(":")[0] in _HERE:
             return True
         self.send_error(HTTPStatus.FORBIDDEN, f"This is for {' and '.join(_HERE)} alone")
         return False
 
-    def _store(self) -> None:
+    def _send_store_page(self) -> None:
         try:
             tag, text = self._pages.store()
         except StoreError as error:
@@ -135,7 +135,7 @@ class _Handler(SimpleHTTPRequestHandler):
             return
         self._send(text, tag)
 
-    def _report(self, directory: Path) -> None:
+    def _send_report(self, directory: Path) -> None:
         try:
             self._send(report.page(load(directory)).encode())
         except StoreError as error:

@@ -16,17 +16,17 @@ _MARKS = {"good": "✅", "kept": "✅", "bad": "❌", "doubt": "❔"}
 
 def text(view: View) -> str:
     """Return the contents of summary.md."""
-    return "\n".join(_lines(view)) + "\n"
+    return "\n".join(_format_lines(view)) + "\n"
 
 
-def _lines(view: View) -> Iterator[str]:
+def _format_lines(view: View) -> Iterator[str]:
     word, tone, why = words.headline(view)
     yield f"### {_MARKS[tone]} {word}"
     yield ""
     yield " ".join([why, *map(plain, words.plan_texts(view))])
     shown = [bug for bug in view.bugs if bug.status in words.OPEN]
     for bug in shown:
-        yield from _bug(view, bug)
+        yield from _format_bug(view, bug)
     night = view.nights[-1].name if view.nights else ""
     for bug in view.bugs:
         if bug.status == "mended" and bug.mended_in == night:
@@ -38,10 +38,10 @@ def _lines(view: View) -> Iterator[str]:
             yield f"- **{plain(cause.name)}.** {cause.story}{others}"
         yield from (f"- {heading}: {plain(text)}" for heading, text in view.hunt.coverage)
     for grid in view.grids:
-        yield from _grid(grid)
+        yield from _format_grid(grid)
 
 
-def _bug(view: View, bug: Bug) -> Iterator[str]:
+def _format_bug(view: View, bug: Bug) -> Iterator[str]:
     yield f"\n**{plain(bug.symptom)}.** {plain(words.story(bug))}"
     if bug.runs and bug.runs[0].said:
         yield f"\n> {plain(bug.runs[0].said)}"
@@ -51,17 +51,17 @@ def _bug(view: View, bug: Bug) -> Iterator[str]:
         yield from (f"    {line}" for line in step.command.splitlines())
 
 
-def _grid(grid: Grid) -> Iterator[str]:
+def _format_grid(grid: Grid) -> Iterator[str]:
     yield f"\n<details><summary>{escape(words.place_text(grid.system, grid.world))}</summary>\n"
     yield f"| | {' | '.join(map(plain, grid.nemeses))} |"
     yield f"|---{'|---' * len(grid.nemeses)}|"
     for row in grid.rows:
         name = plain(f"{row.workload} {row.options}".strip())
-        yield f"| {name} | {' | '.join(map(_cell, row.cells))} |"
+        yield f"| {name} | {' | '.join(map(_format_cell, row.cells))} |"
     yield "\n</details>"
 
 
-def _cell(cell: Cell | None) -> str:
+def _format_cell(cell: Cell | None) -> str:
     if cell is None or cell.outcome is None:
         return cell.entry.state if cell is not None and cell.entry is not None else ""
     more = words.cell_text(cell)

@@ -47,7 +47,7 @@ NOTHING_TESTED = "Nothing was tested"
 def headline(view: View) -> tuple[str, Tone, str]:
     """Return the night's headline, its tone, and a sentence on the outcomes of its runs."""
     runs, bugs = view.runs, view.bugs
-    if not runs and view.planned is not None and not _unfinished(view.planned):
+    if not runs and view.planned is not None and not _has_unfinished_entries(view.planned):
         return NOTHING_TESTED, "doubt", "No run has come to a verdict."
     if not runs:
         return "Nothing was judged", "doubt", "No run has come to a verdict yet."
@@ -67,16 +67,20 @@ def headline(view: View) -> tuple[str, Tone, str]:
         word, tone = "Nothing failed, but some results are unknown", "doubt"
     elif view.goes_on or any(one.state == "goes on" for one in view.unjudged):
         word, tone = "No failure so far", "good"
-    elif view.unjudged or _unfinished(view.planned) or not all(one.finished for one in view.planned_hunts):
+    elif (
+        view.unjudged
+        or _has_unfinished_entries(view.planned)
+        or not all(one.finished for one in view.planned_hunts)
+    ):
         word, tone = "Nothing failed, but some runs did not finish", "doubt"
     elif view.planned is not None and any(entry.state == "skipped" for entry in view.planned.entries):
         word, tone = "All runs kept their promises", "good"
     else:
         word, tone = "All promises were kept", "good"
-    return word, tone, f"{outcomes_text(runs)}{_mended(bugs, runs[-1].night)}{_silent(bugs)}"
+    return word, tone, f"{outcomes_text(runs)}{_describe_fixed(bugs, runs[-1].night)}{_describe_unseen(bugs)}"
 
 
-def _unfinished(planned: NightRecord | None) -> bool:
+def _has_unfinished_entries(planned: NightRecord | None) -> bool:
     """Return whether any planned entry has not finished."""
     return planned is not None and any(
         entry.state in ("planned", "running", "interrupted") for entry in planned.entries
@@ -90,9 +94,9 @@ def plan_texts(view: View) -> Iterator[str]:
         yield f"The hunt {how}. {view.hunt.headline}"
     elif view.planned is not None and (view.planned.entries or not view.planned_hunts):
         states = Counter(entry.state for entry in view.planned.entries)
-        parts = [f"{states[state]} {said}" for state, said in _STATES.items() if states[state]]
+        parts = [f"{states[state]} {phrase}" for state, phrase in _STATES.items() if states[state]]
         how = "The plan goes on" if view.goes_on else "The plan is done"
-        if not view.goes_on and _unfinished(view.planned):
+        if not view.goes_on and _has_unfinished_entries(view.planned):
             how = "The plan was not finished"
         yield f"{how}: {', '.join(parts)}."
         reasons = Counter(entry.reason for entry in view.planned.entries if entry.state == "skipped")
@@ -125,7 +129,7 @@ def outcomes_text(runs: Sequence[Digest]) -> str:
         return "No run has come to a verdict."
     tones = [TONES[run.outcome] for run in runs]
     parts = [
-        f"{number} {said}"
+        f"{number} {phrase}"
         for tone, one, many in (
             ("good", "was valid", "were valid"),
             ("kept", "showed what is allowed", "showed what is allowed"),
@@ -133,7 +137,7 @@ def outcomes_text(runs: Sequence[Digest]) -> str:
             ("doubt", "shows nothing", "show nothing"),
         )
         if (number := tones.count(tone))  # type: ignore[arg-type]
-        for said in [one if number == 1 else many]
+        for phrase in [one if number == 1 else many]
     ]
     if len(parts) == 1:
         whole = "The only run" if len(runs) == 1 else f"All {len(runs)} runs"
@@ -141,14 +145,14 @@ def outcomes_text(runs: Sequence[Digest]) -> str:
     return f"Of {len(runs)} runs {', '.join(parts[:-1])} and {parts[-1]}."
 
 
-def _mended(bugs: Sequence[Bug], night: str) -> str:
+def _describe_fixed(bugs: Sequence[Bug], night: str) -> str:
     mended = [bug for bug in bugs if bug.mended_in == night and bug.status == "mended" and not bug.doubt]
     if not mended:
         return ""
     return f" {'One bug is' if len(mended) == 1 else f'{len(mended)} bugs are'} fixed."
 
 
-def _silent(bugs: Sequence[Bug]) -> str:
+def _describe_unseen(bugs: Sequence[Bug]) -> str:
     silent = sum(bug.status in ("not seen", "not looked for") and not bug.doubt for bug in bugs)
     if not silent:
         return ""
@@ -164,7 +168,7 @@ def story(bug: Bug) -> str:
             came = "New" if bug.status == "new" else "Back after being fixed"
             if bug.before is None and bug.tried == 1:
                 return "New: seen in the first run that could show it."
-            return f"{came}{_with(bug)}. Seen in {often}."
+            return f"{came}{_describe_appearance(bug)}. Seen in {often}."
         case "goes on":
             since = f" with {version_text(bug.first)}" if bug.first.version else ""
             return f"Present since {date_text(bug.first.night)}{since}, in {often}."
@@ -175,22 +179,22 @@ def story(bug: Bug) -> str:
             same = "" if changed or not bug.last.version else ", though the version is the same"
             return (
                 f"Fixed{by} on {date_text(bug.silent.night)}{same}: it was in "
-                f"{often}{(_in(bug.last) if changed else '')}, and is in none of the {bug.quiet} since."
+                f"{often}{(_describe_version(bug.last) if changed else '')}, and is in none of the {bug.quiet} since."
             )
         case "not seen":
             runs = "the last run" if bug.quiet == 1 else f"the last {bug.quiet} runs"
             return (
                 f"Not seen in {runs} that could show it, which may be chance ({percent(bug.chance)}): "
-                f"before, it was in {often}. Last seen on {date_text(bug.last.night)}{_in(bug.last)}."
+                f"before, it was in {often}. Last seen on {date_text(bug.last.night)}{_describe_version(bug.last)}."
             )
         case "not looked for":
             return (
                 f"No run of this night could show it. It was in {often}, the last time on "
-                f"{date_text(bug.last.night)}{_in(bug.last)}."
+                f"{date_text(bug.last.night)}{_describe_version(bug.last)}."
             )
 
 
-def _with(bug: Bug) -> str:
+def _describe_appearance(bug: Bug) -> str:
     """Return a clause on what changed when the bug appeared: " with memory 1.3: 1.2 did not show it on
     ..."."""
     if bug.before is None:
@@ -203,7 +207,7 @@ def _with(bug: Bug) -> str:
     return f" with {version_text(bug.first)}: {bug.before.version or 'what ran'} did not show it on {date}"
 
 
-def _in(run: Digest) -> str:
+def _describe_version(run: Digest) -> str:
     return f" in {version_text(run)}" if run.version else ""
 
 

@@ -73,15 +73,15 @@ def typed(arguments: Sequence[str], *, load_plugin: bool) -> list[str]:
     if list(arguments[: len(ours)]) == ours:
         return [*program(), *parser().parse_known_args(arguments[len(ours) :])[1]]
     plugin = ["-p", "splitbrain.harness.plugin"] if load_plugin else []
-    return [*_script("pytest", "pytest"), *plugin, *parser().parse_known_args(arguments)[1]]
+    return [*_find_script("pytest", "pytest"), *plugin, *parser().parse_known_args(arguments)[1]]
 
 
 def program() -> list[str]:
     """Return the words that start `splitbrain test` from the current directory."""
-    return [*_script("splitbrain", "splitbrain.harness.cli"), "test"]
+    return [*_find_script("splitbrain", "splitbrain.harness.cli"), "test"]
 
 
-def _script(name: str, module: str) -> list[str]:
+def _find_script(name: str, module: str) -> list[str]:
     """Return the shortest way to start a console script of this Python from the user's shell."""
     script = shutil.which(name, path=sysconfig.get_path("scripts"))
     if script is None:

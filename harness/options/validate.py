@@ -50,7 +50,7 @@ def unused_interval(options: Options) -> str | None:
     `check` accepts that, because a night applies one interval to all its nemeses, including `none`.
     """
     for name in ("interval", "fault-duration"):
-        if value(options, name) is not None and _nemeses(options) == {"none"}:
+        if value(options, name) is not None and _list_nemeses(options) == {"none"}:
             return f"--{name}: it has no effect without a --nemesis"
     return None
 
@@ -63,7 +63,7 @@ def _check_limits(options: Options) -> None:
         total = (nodes or default_nodes(datacenters)) * datacenters
         run_limits.check_nodes(total, value(options, "world"), " ".join(given) or "--nodes")
         limits.CLIENTS.check(clients, f"--concurrency={clients}")
-        if _nemeses(options) != {"none"}:
+        if _list_nemeses(options) != {"none"}:
             times = {name: value(options, name) for name in ("time-limit", "interval")}
             place = " ".join(f"--{name}={seconds:g}" for name, seconds in times.items() if seconds)
             seconds = times["time-limit"] or _USUAL_TIME_LIMIT_SECONDS
@@ -72,13 +72,13 @@ def _check_limits(options: Options) -> None:
         raise WrongOption(str(error)) from error
 
 
-def _nemeses(options: Options) -> set[str]:
+def _list_nemeses(options: Options) -> set[str]:
     return {name.strip().partition(":")[0] for name in value(options, "nemesis").split(",")}
 
 
 def _check_faults(options: Options) -> None:
     """Reject options that need another nemesis."""
-    nemeses = _nemeses(options)
+    nemeses = _list_nemeses(options)
     if value(options, "moment") and nemeses == {"none"}:
         raise WrongOption("--moment: it sets the timing of faults, so it needs a --nemesis")
     interval, duration = value(options, "interval"), value(options, "fault-duration")
@@ -98,7 +98,11 @@ def _check_settings(options: Options) -> None:
         if why := unknown_setting(system, setting) if is_setting(setting) else "must be NAME=VALUE":
             raise WrongOption(f"--setting={setting}: {why}")
     for change in value(options, "upgrade-to"):
-        if why := unknown_setting(system, change) if is_setting(change) else _unrunnable(options, change):
+        if (
+            why := unknown_setting(system, change)
+            if is_setting(change)
+            else _explain_unrunnable(options, change)
+        ):
             raise WrongOption(f"--upgrade-to={change}: {why}")
 
 
@@ -114,7 +118,7 @@ def _check_bug(options: Options) -> None:
             raise WrongOption(f"--bug={bug}: {why}")
 
 
-def _unrunnable(options: Options, command: str) -> str | None:
+def _explain_unrunnable(options: Options, command: str) -> str | None:
     """Return why `command` cannot run, or None. Programs on other machines are not checked."""
     try:
         program = next(iter(shlex.split(command)), "")

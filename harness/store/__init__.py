@@ -94,7 +94,7 @@ def create(root: Path, name: str) -> Path:
     StoreError."""
     directory = new_folder(root / name)
     try:
-        _link(root / "latest", f"{name}/{directory.name}")
+        _replace_symlink(root / "latest", f"{name}/{directory.name}")
     except OSError as error:
         raise unwritable(root, error) from error
     return directory
@@ -113,7 +113,7 @@ def new_folder(parent: Path) -> Path:
                 break
             except FileExistsError:
                 continue  # another run began in the same second
-        _link(parent / "latest", directory.name)
+        _replace_symlink(parent / "latest", directory.name)
     except OSError as error:
         raise unwritable(parent, error) from error
     return directory
@@ -188,7 +188,7 @@ def read(path: Path, kind: type[_Record]) -> _Record:
         raise StoreError(f"{path}: {error}") from error
 
 
-def _link(path: Path, target: str) -> None:
+def _replace_symlink(path: Path, target: str) -> None:
     """Point a symbolic link at the target, atomically."""
     temporary = path.with_name(f".{path.name}.{os.getpid()}")
     temporary.unlink(missing_ok=True)

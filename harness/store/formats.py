@@ -39,7 +39,7 @@ class _Header(msgspec.Struct):
 
 def check(place: object, data: bytes, known: int) -> None:
     """Raise NewerFormat if the JSON object has a `format` above `known`. Its reader reports other damage."""
-    if (found := _header(data).format) > known:
+    if (found := _parse_header(data).format) > known:
         raise NewerFormat(place, found, known)
 
 
@@ -47,7 +47,7 @@ def check_file(path: Path, data: bytes) -> None:
     """Raise NewerFormat if a record, or a file whose version it holds, is of a newer release."""
     if path.name not in _BY_FILE:
         return
-    header = _header(data)
+    header = _parse_header(data)
     for file, found, known in (
         (path, header.format, _BY_FILE[path.name]),
         (path.with_name("history.jsonl"), header.history_format, HISTORY),
@@ -60,25 +60,25 @@ def check_file(path: Path, data: bytes) -> None:
 def check_directory(directory: Path) -> None:
     """Raise NewerFormat if a run or a night has a file of a newer release."""
     for name in _BY_FILE:
-        check_file(directory / name, _content(directory / name))
+        check_file(directory / name, _read_bytes(directory / name))
 
 
 def check_store(root: Path) -> None:
     """Raise NewerFormat if any run, night or line of runs.jsonl is of a newer release."""
-    for line in _content(root / "runs.jsonl").splitlines():
+    for line in _read_bytes(root / "runs.jsonl").splitlines():
         check(root / "runs.jsonl", line, DIGEST)
     for directory in sorted(root.glob("*/*/")):
         if not directory.is_symlink() and not directory.parent.is_symlink():
             check_directory(directory)
 
 
-def _content(path: Path) -> bytes:
+def _read_bytes(path: Path) -> bytes:
     with suppress(OSError, StoreError):
         return paths.check(path).read_bytes()
     return b""
 
 
-def _header(data: bytes) -> _Header:
+def _parse_header(data: bytes) -> _Header:
     with suppress(msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         return msgspec.json.decode(data, type=_Header)
     return _Header()

@@ -49,7 +49,7 @@ NOT_VALID_BEFORE = "not valid when it was last done"
 State = Literal["planned", "running", "done", "skipped", "interrupted"]
 
 _HUNTS = "hunts"
-_REMEMBERED = 30
+_EARLIER_NIGHTS_MAX = 30
 """How many earlier nights influence the order of the next one."""
 _LOCK_SECONDS = 1.0
 """How long a night waits for its lock, which a reader may hold for a moment."""
@@ -220,14 +220,14 @@ class NightRecord(msgspec.Struct, kw_only=True):
         return symptoms
 
 
-class _Kind(msgspec.Struct):
+class _HuntField(msgspec.Struct):
     hunt: HuntRecord | None = None
 
 
 def is_hunt(folder: Path) -> bool:
     """Return whether the night is a hunt. A night without a readable record is none."""
     try:
-        return store.read(folder / "night.json", _Kind).hunt is not None
+        return store.read(folder / "night.json", _HuntField).hunt is not None
     except (StoreError, FileNotFoundError):
         return False
 
@@ -256,7 +256,7 @@ def read_hunts(folder: Path) -> list[NightRecord]:
 def earlier(root: Path) -> list[NightRecord]:
     """Return the store's latest nights, the newest first, without hunts and damaged records."""
     records = []
-    for folder in islice(filterfalse(is_hunt, nights(root)), _REMEMBERED):
+    for folder in islice(filterfalse(is_hunt, nights(root)), _EARLIER_NIGHTS_MAX):
         with suppress(StoreError, FileNotFoundError):
             records.append(read(folder))
     return records

@@ -66,12 +66,12 @@ def write(directory: Path, steps: Iterable[Mapping[str, Any]], began: float) -> 
     """Write the trace into a run's directory. `began` is the event loop's time at the run's time 0. Raises
     OSError."""
 
-    def since(time: float | None) -> float | None:
+    def to_run_time(time: float | None) -> float | None:
         return None if time is None else round(time - began, 9)
 
     lines = []
     for step in steps:
-        moments = {"at": since(step["at"]), "arrived": since(step.get("arrived"))}
+        moments = {"at": to_run_time(step["at"]), "arrived": to_run_time(step.get("arrived"))}
         lines.append(msgspec.json.encode(msgspec.convert({**step, **moments}, Step)) + b"\n")
     (directory / FILE).write_bytes(b"".join(lines))
 

@@ -58,8 +58,8 @@ def symptoms(results: Results) -> list[str]:
     """
     if results.outcome in KEPT:
         return []
-    failed = [*_broken(results), *_failed(results)]
-    return list(dict.fromkeys(failed or _doubts(results))) or [results.outcome.capitalize()]
+    failed = [*_name_broken_promises(results), *_name_failures(results)]
+    return list(dict.fromkeys(failed or _name_doubts(results))) or [results.outcome.capitalize()]
 
 
 def broken_promise(verdict: Verdict) -> list[str]:
@@ -68,7 +68,7 @@ def broken_promise(verdict: Verdict) -> list[str]:
     names = [
         BROKEN.get(f"{verdict.checker} {kind}")
         or BROKEN.get(verdict.checker)
-        or f"{_capitalized(verdict.checker)} broken{f': {kind}' if kind else ''}"
+        or f"{_capitalize(verdict.checker)} broken{f': {kind}' if kind else ''}"
         for kind in kinds
     ]
     # A specific name makes the checker's general one redundant.
@@ -85,8 +85,8 @@ def general(text: str) -> str:
     return line if len(line) <= _NAME_MAX else f"{line[: _NAME_MAX - 1]}…"
 
 
-def _broken(results: Results) -> list[str]:
-    names = [_violated(problem) for problem in results.problems if problem.kind == "violation"]
+def _name_broken_promises(results: Results) -> list[str]:
+    names = [_name_violation(problem) for problem in results.problems if problem.kind == "violation"]
     for verdict in results.verdicts:
         if verdict.valid == "invalid" and verdict.outcome == "safety":
             names += broken_promise(verdict)
@@ -94,7 +94,7 @@ def _broken(results: Results) -> list[str]:
     return sorted(names, key=lambda name: _ORDER.get(name, unlisted))
 
 
-def _violated(problem: ProblemRecord) -> str:
+def _name_violation(problem: ProblemRecord) -> str:
     """Return the symptom of a violation that was seen during the run.
 
     The message is from an online checker ("event 12: Stale read on key r3, ...") or from the simulator
@@ -102,14 +102,14 @@ def _violated(problem: ProblemRecord) -> str:
     """
     match = re.match(r"(?:event \d+: )?(.*?)(?: on key |, |:|$)", problem.message)
     assert match is not None  # it matches everything
-    return _BY_KIND.get(match[1].lower(), _capitalized(match[1]))
+    return _BY_KIND.get(match[1].lower(), _capitalize(match[1]))
 
 
-def _failed(results: Results) -> Iterator[str]:
+def _name_failures(results: Results) -> Iterator[str]:
     """Yield the symptoms of crashes and of a failure to recover."""
     for problem in results.problems:
         if problem.kind == "crash":
-            yield f"{CRASHED}: {_last_words(problem)}"
+            yield f"{CRASHED}: {_describe_exit(problem)}"
     if any(problem.kind == "crowded" for problem in results.problems):
         return
     if any(problem.kind == "recovery" for problem in results.problems) or any(
@@ -118,15 +118,15 @@ def _failed(results: Results) -> Iterator[str]:
         yield NOT_RECOVERED
 
 
-def _last_words(problem: ProblemRecord) -> str:
+def _describe_exit(problem: ProblemRecord) -> str:
     """Return a crashed agent's exit status and last log line: "exit status 1, panic: index out of range"."""
     how = re.sub(r"^\S+ ended on its own(?: \d+ times)?: ", "", problem.message)
-    status, _, said = how.partition(" (log: ")
-    said = said.partition("|")[2].strip()
-    return general(f"{status}, {said}" if said else status)
+    status, _, last_line = how.partition(" (log: ")
+    last_line = last_line.partition("|")[2].strip()
+    return general(f"{status}, {last_line}" if last_line else status)
 
 
-def _doubts(results: Results) -> Iterator[str]:
+def _name_doubts(results: Results) -> Iterator[str]:
     if results.outcome == "setup failed":  # its reasons vary too much; the summary has this one
         yield NOT_SET_UP
         return
@@ -137,5 +137,5 @@ def _doubts(results: Results) -> Iterator[str]:
             yield f"{verdict.checker}: {general(verdict.summary)}"
 
 
-def _capitalized(text: str) -> str:
+def _capitalize(text: str) -> str:
     return text[:1].upper() + text[1:]

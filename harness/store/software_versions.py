@@ -18,24 +18,24 @@ _GIT_SECONDS = 2.0
 def versions() -> dict[str, str]:
     """Return the versions of splitbrain, Python and the kernel, and the current directory's commit."""
     known = {"splitbrain": __version__, "python": platform.python_version(), "kernel": platform.release()}
-    return known | _checkout()
+    return known | _describe_checkout()
 
 
 @cache
-def _checkout() -> dict[str, str]:
+def _describe_checkout() -> dict[str, str]:
     """Return the checked-out commit, which serves as the version of the user's own system."""
-    commit = _git("describe", "--always", "--tags")
+    commit = _run_git("describe", "--always", "--tags")
     if commit is None:
         return {}
     # Comparing the work tree runs the repository's filters, so `describe --dirty` is not safe.
-    settings = _git("config", "--show-scope", "--name-only", "--list") or ""
+    settings = _run_git("config", "--show-scope", "--name-only", "--list") or ""
     if re.search(r"^(local|worktree)\s+filter\.", settings, re.MULTILINE):
         return {CHECKOUT: commit}
-    changed = _git("diff", "--name-only", "--no-ext-diff", "--ignore-submodules=dirty", "HEAD", "--")
+    changed = _run_git("diff", "--name-only", "--no-ext-diff", "--ignore-submodules=dirty", "HEAD", "--")
     return {CHECKOUT: f"{commit}-dirty" if changed else commit}
 
 
-def _git(*arguments: str) -> str | None:
+def _run_git(*arguments: str) -> str | None:
     """Return git's output, or None if it fails.
 
     The repository may have arrived in an archive with a scenario, so its hooks and remotes are turned off.
