@@ -121,7 +121,7 @@ def _drive(
     directory: Path,
     terminal: TextIO,
     stop_on_violation: bool,
-    crowding: Crowding | None,
+    crowding: Crowding | None = None,
 ) -> tuple[Sequence[Problem], Phases]:
     """Run the test with a progress display, and return its problems and the boundaries of its phases."""
     progress = Progress(test.name, test.nemesis.marks, terminal)

@@ -179,18 +179,18 @@ def story(bug: Bug) -> str:
             same = "" if changed or not bug.last.version else ", though the version is the same"
             return (
                 f"Fixed{by} on {date_text(bug.silent.night)}{same}: it was in "
-                f"{often}{(_describe_version(bug.last) if changed else '')}, and is in none of the {bug.quiet} since."
+                f"{often}{_in_version(bug.last) if changed else ''}, and is in none of the {bug.quiet} since."
             )
         case "not seen":
             runs = "the last run" if bug.quiet == 1 else f"the last {bug.quiet} runs"
             return (
                 f"Not seen in {runs} that could show it, which may be chance ({percent(bug.chance)}): "
-                f"before, it was in {often}. Last seen on {date_text(bug.last.night)}{_describe_version(bug.last)}."
+                f"before, it was in {often}. Last seen on {date_text(bug.last.night)}{_in_version(bug.last)}."
             )
         case "not looked for":
             return (
                 f"No run of this night could show it. It was in {often}, the last time on "
-                f"{date_text(bug.last.night)}{_describe_version(bug.last)}."
+                f"{date_text(bug.last.night)}{_in_version(bug.last)}."
             )
 
 
@@ -207,7 +207,7 @@ def _describe_appearance(bug: Bug) -> str:
     return f" with {version_text(bug.first)}: {bug.before.version or 'what ran'} did not show it on {date}"
 
 
-def _describe_version(run: Digest) -> str:
+def _in_version(run: Digest) -> str:
     return f" in {version_text(run)}" if run.version else ""
 
 

@@ -79,8 +79,8 @@ def test_what_is_told_while_a_night_ends_is_in_the_record_before_the_process_goe
     machines: Any = SimpleNamespace(room=lambda: 1, begin=lambda job, output: Slow(job, seen))
     keeper = record.create(tmp_path, planned(entry()))
     night = Conductor(keeper, tmp_path, machines)
-    assert night._begin()
-    night._end()
+    assert night._start_entries()
+    night._stop_workers()
     keeper.close()
     assert on_disk == ["done"]
 
@@ -160,7 +160,7 @@ def test_runs_that_come_back_keep_names_by_which_they_are_found(tmp_path: Path) 
         worker = remote(tmp_path, name, f"{name}-2")
         worker.heard()
         worker.end()
-    assert len(list(index_nights._folders(tmp_path))) == 4
+    assert len(list(index_nights._list_run_directories(tmp_path))) == 4
 
 
 # --- 7. A damaged record of an earlier night
