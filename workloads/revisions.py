@@ -51,6 +51,8 @@ QUIET_SECONDS = (0.15, 0.7)
 STARTS = {"resume": 0.3, "present": 0.15, "past": 0.2, "edge": 0.2, "future": 0.15}
 FUTURE_MAX = (5, 50, 50, 5000)
 """A watch starts ahead of the store by up to one of these numbers of revisions."""
+FUTURE_POLLS_MAX = 80
+"""A watch of the future lasts for one poll per revision that it is ahead, up to this many."""
 POLLS_PER_WATCH = {3: 0.6, 15: 0.35, 150: 0.05}
 SLOW_SHARE = 0.1
 PAUSE_SECONDS_MAX = 0.3
@@ -291,8 +293,8 @@ class Operations(msgspec.Struct, frozen=True):
             case "future":
                 start = self.latest + random.randint(1, random.choice(FUTURE_MAX))
         polls, is_slow = _draw(random, POLLS_PER_WATCH), random.random() < SLOW_SHARE
-        if start is not None and start > self.latest + 1:
-            polls = max(polls, _draw(random, POLLS_PER_WATCH))  # it has to wait for its first event
+        if start is not None:
+            polls = max(polls, min(start - self.latest, FUTURE_POLLS_MAX))
         watcher = Watcher(key, is_prefix, start, polls, is_slow, random.choice(PROGRESS_SHARES))
         return Operation("watch", {"prefix": is_prefix, "start": start}, key), watcher
 
