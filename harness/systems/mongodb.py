@@ -48,7 +48,7 @@ _SUPERVISE = """trap 'kill $(jobs -p); wait; exit' TERM
 {}
 wait -n
 status=$?
-kill -KILL $(jobs -p)
+kill -KILL $(jobs -p) 2>/dev/null
 exit $status"""
 """Runs the node's processes, and exits when one of them does, so that the harness sees a crash."""
 
