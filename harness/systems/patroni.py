@@ -50,6 +50,7 @@ sync .
 rm -rf old"""
 """Creates a standby's data directory. Patroni's own method writes in place, and after a kill in the middle
 of that it waits for an operator."""
+_SYNCHRONOUS_STANDBYS = "SELECT pid FROM pg_stat_replication WHERE sync_state IN ('sync', 'quorum')"
 _REQUEST_SECONDS = 25.0
 
 
@@ -153,6 +154,10 @@ class Patroni(postgres.Postgres):
     async def settled(self, cluster: Cluster, options: Options) -> bool:
         primary = await self.leader(cluster, options)
         if primary is None:
+            return False
+        # Until Patroni has chosen a synchronous standby, it would promote none.
+        is_awaited = patroni_settings.is_synchronous(options) and len(servers(options)) > 1
+        if is_awaited and not await postgres.ask(cluster, primary, _SYNCHRONOUS_STANDBYS):
             return False
         return await postgres.followed(cluster, replace(options, nodes=servers(options)), primary)
 
