@@ -1,4 +1,4 @@
-"""docs/examples/counter: somebody else's program in the simulator, as its README tells it."""
+"""docs/examples/counter: a user's program in the simulator, as the tutorial describes it."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ from splitbrain.harness.simulation.sweep import Plan
 from splitbrain.harness.worlds.netns.cluster import Netns
 
 EXAMPLE = Path(__file__).parents[2] / "docs" / "examples" / "counter"
+TUTORIAL = EXAMPLE.parents[1] / "tutorials" / "simulation.md"
 FILES = ("counter.py", "counter_mended.py", "counter_system.py")
 
 RACY, MENDED = "counter_system:ReplicatedCounter", "counter_system:MendedCounter"
@@ -134,13 +135,13 @@ def test_a_workload_that_the_system_promises_nothing_of_is_wrong_usage(
 
 @pytest.fixture(scope="module")
 def walk_through(tmp_path_factory: pytest.TempPathFactory) -> WalkThrough:
-    """Every command of the README, in a folder with nothing but the example."""
+    """Every command of the tutorial, in a folder with nothing but the example."""
     folder = tmp_path_factory.mktemp("counter")
     for name in FILES:
         shutil.copy(EXAMPLE / name, folder)
     path = os.pathsep.join([str(Path(sys.executable).parent), os.environ["PATH"]])
     environment = {**os.environ, "PATH": path, "COLUMNS": "200"}
-    blocks = re.findall(r"^```console\n\$ (.*)\n((?s:.*?))^```$", (EXAMPLE / "README.md").read_text(), re.M)
+    blocks = re.findall(r"^```console\n\$ (.*)\n((?s:.*?))^```$", TUTORIAL.read_text(), re.M)
     steps = []
     for command, wanted in blocks:
         done = subprocess.run(

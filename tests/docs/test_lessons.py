@@ -1,4 +1,4 @@
-"""The commands of docs/learn.md show what the page says."""
+"""The commands of docs/tutorials/raft.md show what the page says."""
 
 from __future__ import annotations
 

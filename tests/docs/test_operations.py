@@ -1,4 +1,4 @@
-"""docs/operations.md: its commands do what the page says, in the order in which they stand there."""
+"""docs/proconsul/operations.md: its commands do what the page says, in the order in which they stand there."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ import pytest
 from tests.support.addresses import subnet
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "operations.md").read_text()
+PAGE = (ROOT / "docs/proconsul/operations.md").read_text()
 
 ADDRESSES = "127.0.0."
 """Of the page's servers. Here they are others each time, since the ports are always the same."""

@@ -17,7 +17,7 @@ from splitbrain.harness.systems import Options, await_nodes, who_leads
 from splitbrain.harness.worlds.netns.cluster import Netns
 
 ROOT = Path(__file__).parents[2]
-CHAPTER = (ROOT / "docs" / "guide.md").read_text().split("\n## Your own system\n")[1].split("\n## ")[0]
+CHAPTER = (ROOT / "docs/tutorials/adapter.md").read_text()
 BLOCKS = re.findall(r"```(\w+)\n(.*?)```", CHAPTER, re.DOTALL)
 
 

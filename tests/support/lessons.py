@@ -1,4 +1,4 @@
-"""The commands that docs/learn.md shows."""
+"""The commands that docs/tutorials/raft.md shows."""
 
 from __future__ import annotations
 
@@ -7,5 +7,5 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 COMMANDS = re.findall(
-    r"^splitbrain ((?:test|replay) .+)$", (ROOT / "docs" / "learn.md").read_text(), re.MULTILINE
+    r"^splitbrain ((?:test|replay) .+)$", (ROOT / "docs/tutorials/raft.md").read_text(), re.MULTILINE
 )

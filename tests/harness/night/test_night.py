@@ -81,7 +81,7 @@ def test_a_night_that_could_set_nothing_up_says_that_nothing_was_tested(tmp_path
 
 
 def test_the_manual_lists_every_exit_code_of_a_night() -> None:
-    manual = (ROOT / "docs" / "nightly.md").read_text()
+    manual = (ROOT / "docs/how-to/nightly.md").read_text()
     codes = {*store.EXIT_CODES.values(), cli.USAGE_ERROR, cli.OWN_BUG, 128 + signal.SIGINT}
     assert [code for code in codes if f"\n| {code} | " not in manual] == []
 

@@ -7,6 +7,7 @@ have to be found again: `python -m benchmarks.simulated_mutants --names NAME`.
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import msgspec
@@ -64,9 +65,11 @@ def test_the_same_hunt_finds_nothing_in_the_agent_itself(mutant: Mutant) -> None
 
 def test_every_bug_of_the_catalogue_exists_and_has_its_row() -> None:
     """The catalogue named a bug that was never written. Only the nightly hunt would have failed."""
-    page = (Path(__file__).parents[3] / "docs" / "mutants.md").read_text()
-    rows = {one.name: f"| {one.bug} | {one.workload}, {one.nemesis} |" for one in MUTANTS}
-    assert [name for name, row in rows.items() if row not in page] == []
+    page = (Path(__file__).parents[3] / "docs/reference/known-bugs.md").read_text()
+    assert all(one.bug for one in MUTANTS)
+    rows = re.findall(r"^\| (`.+`) \| ([\w-]+) \| (\S+) \|$", page, re.MULTILINE)
+    documented = {(name.strip("`"), *options) for names, *options in rows for name in names.split(", ")}
+    assert documented == {(one.name, one.workload, one.nemesis) for one in MUTANTS if one.plan().bug}
 
 
 def kept(name: str) -> Scenario:

@@ -62,7 +62,7 @@ def test_the_documented_metrics_are_those_of_a_leader(server: Sandbox) -> None:
     request(server, f"PUT /v1/kv/a?token={TOKEN}\n\n".encode())
     request(server, f"PUT /v1/txn?token={TOKEN}\n\n".encode() + b'[{"KV": {"Verb": "set", "Key": "b"}}]')
     answer = request(server, f"GET /v1/agent/metrics?token={TOKEN}\n\n".encode()).decode()
-    page = (Path(__file__).parents[3] / "docs" / "proconsul.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/proconsul/configuration.md").read_text()
     rows = re.findall(r"^\| `(consul\.[a-z.]*)` (.*)", page, re.M)
     documented = {prefix + name for prefix, names in rows for name in re.findall("`(.*?)`", names)}
     assert set(re.findall('"Name":"(.*?)"', answer)) == documented

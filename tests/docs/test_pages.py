@@ -1,0 +1,78 @@
+"""The manual's links lead somewhere, and its generated pages are current."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from splitbrain.harness import registry
+from splitbrain.nemesis import catalogue, partition
+from splitbrain.workloads import registry as workloads
+from tests.docs import generate_api, generate_cli
+
+ROOT = Path(__file__).parents[2]
+DOCS = ROOT / "docs"
+README = ROOT / "README.md"
+PAGES = [README, ROOT / "CHANGELOG.md", ROOT / "CONTRIBUTING.md", *sorted(DOCS.rglob("*.md"))]
+
+
+def read_prose(page):
+    return re.sub(r"^```.*?^```$", "", page.read_text(), flags=re.M | re.S)
+
+
+def list_anchors(page):
+    """Return the anchors that GitHub gives the page's headings."""
+    headings = re.findall(r"^#+ (.+)$", read_prose(page), re.M)
+    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+def list_links(page):
+    """Yield the file and the anchor of each link within the repository."""
+    for target in re.findall(r"\]\(([^)\s]+)\)", re.sub(r"`[^`\n]*`", "", read_prose(page))):
+        if "://" not in target:
+            path, _, anchor = target.partition("#")
+            yield (page.parent / path).resolve() if path else page, anchor
+
+
+def find_broken_links(page):
+    return [
+        (file.name, anchor)
+        for file, anchor in list_links(page)
+        if not file.exists() or (anchor and anchor not in list_anchors(file))
+    ]
+
+
+def test_no_link_is_broken():
+    assert [(page.name, *link) for page in PAGES for link in find_broken_links(page)] == []
+
+
+def test_a_missing_file_and_a_missing_anchor_are_found(tmp_path):
+    page = tmp_path / "page.md"
+    page.write_text("# It's `here`\n[a](#its-here) [b](gone.md) [c](page.md#code)\n```sh\n# code\n```\n")
+    assert find_broken_links(page) == [("gone.md", ""), ("page.md", "code")]
+
+
+def test_every_page_is_within_two_clicks_of_the_readme():
+    first = {file for file, _ in list_links(README) if file.suffix == ".md"}
+    second = {file for page in first for file, _ in list_links(page)}
+    assert {page.resolve() for page in PAGES} - first - second == set()
+
+
+@pytest.mark.parametrize("script", [generate_api, generate_cli], ids=["api", "cli"])
+def test_a_generated_page_is_current(script):
+    is_current = script.PAGE.read_text() == script.render()
+    assert is_current, f"{script.PAGE.name} is out of date: run `python -m {script.__name__}`"
+
+
+@pytest.mark.parametrize(
+    ("page", "names"),
+    [
+        ("workloads.md", workloads()),
+        ("systems.md", registry.SYSTEMS),
+        ("faults.md", [*catalogue.registry(), *catalogue.beyond(), *partition.TARGETS]),
+    ],
+    ids=["workloads", "systems", "faults"],
+)
+def test_a_reference_has_every_name(page, names):
+    text = (DOCS / "reference" / page).read_text()
+    assert [name for name in names if f"`{name}`" not in text] == []
