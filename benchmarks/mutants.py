@@ -1,6 +1,6 @@
-"""Measure how quickly each known bug is found in the bare protocol cores, and write docs/mutants.md.
+"""Measure how quickly each known bug is found in the bare protocol cores, and write store/mutants.md.
 
-    python -m benchmarks.mutants [--seeds 300] [--only NAME ...] [--output docs/mutants.md]
+    python -m benchmarks.mutants [--seeds 300] [--only NAME ...] [--output store/mutants.md]
 
 Each bug runs with `--seeds` seeds under its fault profile (its "ground"). Scripted scenarios ("drills")
 barely depend on the seed, and get ten. The search continues after the first hit, because the hit rate says
@@ -34,7 +34,7 @@ Every invariant is checked at every step (`impl/simulation/raft/invariants.py`,
 - *Ground* is the set of faults (`grounds.py`). A *drill* is a fixed situation that tests one
   step of the protocol, so its seeds give nearly the same result.
 - *First* is the first seed that finds the bug, counting from 0, and the processor time to get there.
-- *of 1,000* is the number of seeds per thousand that find it.
+- *Seeds* is how many of the seeds find it.
 
 Written by `python -m benchmarks.mutants`.
 """
@@ -43,13 +43,11 @@ Written by `python -m benchmarks.mutants`.
 def row(mutant: Mutant, catch: Catch) -> str:
     kinds = ", ".join(f"{kind} {count}" for kind, count in catch.kinds.most_common())
     first = "not found" if catch.first_seed is None else f"{catch.first_seed}, {catch.first_seconds:.1f} s"
-    density = (
-        "all" if catch.kinds.total() == catch.seeds else f"{1000 * catch.kinds.total() / catch.seeds:,.0f}"
-    )
+    density = f"{catch.kinds.total()} of {catch.seeds}"
     number = str(mutant.number or "")
     ground = mutant.ground.__name__.replace("_", " ")
     ground += " (drill)" if mutant.ground in DRILLS else ""
-    return f"| {number} | {mutant.bug} | {ground} | {first} | {density} | {kinds} |"
+    return f"| {number} | `{mutant.name}`: {mutant.bug} | {ground} | {first} | {density} | {kinds} |"
 
 
 def table(rows: Sequence[str], columns: str) -> str:
@@ -60,7 +58,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=(__doc__ or "").split("\n\n")[0])
     parser.add_argument("--seeds", type=int, default=300)
     parser.add_argument("--only", nargs="*", default=[], metavar="NAME")
-    parser.add_argument("--output", type=Path, default=Path("docs/mutants.md"))
+    parser.add_argument("--output", type=Path, default=Path("store/mutants.md"))
     arguments = parser.parse_args()
     chosen = [one for one in MUTANTS if not arguments.only or one.name in arguments.only]
     rows, missed = [], []
@@ -86,7 +84,7 @@ def main() -> int:
         equivalent = [f"| {number} | {bug} | {reason} |" for number, bug, reason in EQUIVALENT]
         parts = [
             HEAD,
-            table(rows, "| | The bug | Ground | First | of 1,000 | Found by |"),
+            table(rows, "| | The bug | Ground | First | Seeds | Found by |"),
             "## The grounds, run on the unmodified cores\n",
             table(clean_rows, "| Ground | Situation | Seeds | Per seed | Found |"),
             "## Bugs that proconsul cannot have\n",
@@ -96,6 +94,7 @@ def main() -> int:
         ]
         # Keep the sections that the other benchmarks wrote.
         before = arguments.output.read_text() if arguments.output.exists() else ""
+        arguments.output.parent.mkdir(parents=True, exist_ok=True)
         arguments.output.write_text("\n".join(parts))
         for heading in (IN_WHOLE_AGENTS, ON_REAL_PROCESSES):
             if (others := section(before, heading)) is not None:

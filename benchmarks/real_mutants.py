@@ -1,6 +1,6 @@
 """Measure how many default runs on real processes it takes to find each known bug.
 
-    python -m benchmarks.real_mutants [--names A,B] [--runs 3] [--output docs/mutants.md]
+    python -m benchmarks.real_mutants [--names A,B] [--runs 3] [--output store/mutants.md]
 
 Prints one row per mutant that network, process, power or disk faults can expose. Each run is `splitbrain test
 --workload=... --nemesis=...` in the `netns` world, with defaults except for the number of nodes. Runs repeat
@@ -102,7 +102,11 @@ def run(workload: str, nemesis: str, nodes: int, mutant: str | None, seed: int) 
 def row(mutant: Mutant, runs: int) -> str:
     """Repeat runs until one finds the mutant, at most `runs` times, and return its table row."""
     few = f", {mutant.nodes} nodes" * (mutant.nodes != NODES)
-    columns = [str(mutant.number or ""), mutant.bug, f"{mutant.workload}, {mutant.nemesis}{few}"]
+    columns = [
+        str(mutant.number or ""),
+        f"`{mutant.name}`: {mutant.bug}",
+        f"{mutant.workload}, {mutant.nemesis}{few}",
+    ]
     for seed in range(1, runs + 1):
         found = run(mutant.workload, mutant.nemesis, mutant.nodes, mutant.name, seed)
         if found.startswith(("invalid", "crashed", "no liveness", "setup failed")):
@@ -127,7 +131,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--names", help="only these, comma-separated")
     parser.add_argument("--runs", type=int, default=3, help="at most so many each")
-    parser.add_argument("--output", type=Path, default=Path("docs/mutants.md"))
+    parser.add_argument("--output", type=Path, default=Path("store/mutants.md"))
     options = parser.parse_args()
     names = options.names.split(",") if options.names else [mutant.name for mutant in MUTANTS]
     if unknown := set(names) - {mutant.name for mutant in MUTANTS}:

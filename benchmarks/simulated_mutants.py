@@ -1,6 +1,6 @@
 """Measure how many seeds the simulator needs to find each known bug in a whole agent, and how far it shrinks.
 
-    python -m benchmarks.simulated_mutants [--names A,B] [--seeds 200] [--runs 150] [--output docs/mutants.md]
+    python -m benchmarks.simulated_mutants [--names A,B] [--seeds 200] [--runs 150] [--output FILE]
 
 Prints one row per mutant in `tests/support/mutants/catalogue.py`: the seeds and the CPU time until it was
 found, the check that found it, and the size of its scenario after shrinking for `--runs` runs. Mutants in
@@ -57,7 +57,7 @@ def row(mutant: Mutant, seeds: int, runs: int) -> str:
     `KEPT`."""
     found, tried, seconds = first_found(mutant, seeds)
     name = short(mutant)
-    columns = [str(mutant.number or ""), mutant.bug, f"{mutant.workload}, {mutant.nemesis}"]
+    columns = [str(mutant.number or ""), f"`{name}`: {mutant.bug}", f"{mutant.workload}, {mutant.nemesis}"]
     if found is None or found.scenario is None:
         columns += [f"not in {tried}", f"{seconds:.0f} s", "", ""]
     else:
@@ -74,7 +74,7 @@ def main() -> int:
     parser.add_argument("--names", help="only these, comma-separated")
     parser.add_argument("--seeds", type=int, help="at most so many (default: each mutant's own)")
     parser.add_argument("--runs", type=int, default=150, help="to shrink what was found")
-    parser.add_argument("--output", type=Path, default=Path("docs/mutants.md"))
+    parser.add_argument("--output", type=Path, default=Path("store/mutants.md"))
     options = parser.parse_args()
     names = set(options.names.split(",")) if options.names else {mutant.name for mutant in MUTANTS}
     chosen = [mutant for mutant in MUTANTS if not names.isdisjoint((mutant.name, short(mutant)))]

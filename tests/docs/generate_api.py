@@ -7,6 +7,7 @@ import ast
 import inspect
 import re
 import sys
+import textwrap
 from functools import cache
 from itertools import pairwise
 from pathlib import Path
@@ -16,7 +17,7 @@ import splitbrain
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "api.md"
 HEAD = """# Python API
 
-Import these names from `splitbrain`. `python -m tests.docs.generate_api` writes this page from their docstrings."""
+Import these names from `splitbrain`. `python -m tests.docs.generate_api` writes this page."""
 
 
 @cache
@@ -68,7 +69,7 @@ def format_docstring(text):
     for block in re.split(r"\n\n(?! )|(?<=[.:])\n\n(?= {4}\S)", text) if text else ():
         is_list = re.match(r"- |\d+\. ", block)
         has_layout = re.search(r"^ {2,}\S|\S {3,}\S", block, re.M)
-        yield f"```text\n{block}\n```" if has_layout and not is_list else block
+        yield f"```text\n{textwrap.dedent(block)}\n```" if has_layout and not is_list else block
 
 
 def describe(name, value, level="##"):

@@ -1,6 +1,6 @@
 """Writes docs/reference/cli.md from the parsers: `python -m tests.docs.generate_cli`.
 
-It reads the parsers' actions and not their help output, which depends on the terminal and on Python's version.
+It reads the parsers' actions, because their help output depends on the terminal and on Python's version.
 """
 
 import argparse
@@ -14,7 +14,7 @@ from splitbrain.impl.settings import flags as agent_flags
 PAGE = Path(__file__).parents[2] / "docs" / "reference" / "cli.md"
 HEAD = """# Commands and options
 
-`python -m tests.docs.generate_cli` writes this page from the parsers. [Outcomes](results.md) has the exit codes."""
+`python -m tests.docs.generate_cli` writes this page. [Outcomes](results.md) has the exit codes."""
 
 
 def escape(text):

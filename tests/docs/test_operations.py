@@ -1,4 +1,4 @@
-"""docs/proconsul/operations.md: its commands do what the page says, in the order in which they stand there."""
+"""docs/proconsul/operations.md: its commands do what the page says, in the page's order."""
 
 from __future__ import annotations
 

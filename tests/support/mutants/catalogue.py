@@ -1,6 +1,6 @@
 """Which mutant the simulator must find in a whole agent: under what, and by what kind of check.
 
-The numbers are those of docs/mutants.md. A mutant that only a core alone can show is not here, but in the
+The numbers start the bugs' docstrings. A mutant that only a core alone can show is not here, but in the
 tests of that core.
 """
 

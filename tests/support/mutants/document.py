@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 IN_WHOLE_AGENTS = "In whole agents"
-"""What `benchmarks.simulated_mutants` writes of docs/mutants.md."""
+"""What `benchmarks.simulated_mutants` writes of store/mutants.md."""
 ON_REAL_PROCESSES = "On real processes"
 """What `benchmarks.real_mutants` writes of it; `benchmarks.mutants` writes the rest."""
 
@@ -29,4 +29,5 @@ def section(text: str, heading: str) -> str | None:
 
 def put(path: Path, heading: str, body: str) -> None:
     """Write the section into the file, which need not be there."""
+    path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(replace_section(path.read_text() if path.exists() else "", heading, body))

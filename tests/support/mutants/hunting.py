@@ -27,7 +27,7 @@ class Mutant:
     """A bug, where it is hunted, and what shall find it."""
 
     number: int
-    """In docs/mutants.md; 0 if it is not one of the list."""
+    """The number at the start of the bug's docstring, or 0 if it has none."""
     system: System
     ground: Ground
     caught_by: tuple[str, ...]
@@ -212,7 +212,7 @@ EQUIVALENT = (
     (
         78,
         "A server that gossip reports as failed is removed from Raft.",
-        "Only servers that have left are removed; failed ones stay members.",
+        "A failed server is removed only if that makes the quorum smaller.",
     ),
 )
 """Bugs of the list that cannot be made in proconsul: number, bug and reason."""
