@@ -62,6 +62,7 @@ __all__ = (
     "Permissions",
     "Proconsul",
     "Promise",
+    "Publishing",
     "Queueing",
     "Ranges",
     "Reconfigurable",
@@ -140,6 +141,7 @@ if TYPE_CHECKING:
     )
     from splitbrain.harness.systems.http import HttpClient
     from splitbrain.harness.systems.proconsul import Proconsul
+    from splitbrain.harness.systems.publishing import Publishing
     from splitbrain.harness.systems.search import SearchSpace, Setting
     from splitbrain.harness.systems.streams import open_stream
     from splitbrain.harness.test import Checker, Client, Test, Workload
@@ -166,6 +168,7 @@ else:
         ),
         "harness.systems.http": ("HttpClient",),
         "harness.systems.proconsul": ("Proconsul",),
+        "harness.systems.publishing": ("Publishing",),
         "harness.systems.search": ("SearchSpace", "Setting"),
         "harness.systems.streams": ("open_stream",),
         "harness.test": ("Checker", "Client", "Test", "Workload"),

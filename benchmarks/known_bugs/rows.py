@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from benchmarks.known_bugs.releases import Release
+from splitbrain.checkers._common.describe import slug
 from splitbrain.harness.store import Results
 
 
@@ -38,7 +39,8 @@ def describe_failures(results: Results) -> Iterator[str]:
     for verdict in results.verdicts:
         if verdict.valid == "invalid":
             for evidence in verdict.evidence:
-                yield f"{verdict.checker}/{evidence.kind or ''}: {evidence.summary}"
+                kind = evidence.kind or slug(str(evidence.details.get("kind", "")))  # as a baseline has it
+                yield f"{verdict.checker}/{kind}: {evidence.summary}"
     for problem in results.problems:
         yield f"problem/{problem.kind}: {problem.message}"
 
@@ -104,7 +106,7 @@ ROWS = (
     _row(22, "Retried transactions break snapshot isolation", "https://jepsen.io/analyses/mongodb-4.2.6",
          "mongodb 4.2.6 4.2.8", r"transactions/"),
     _row(23, "A quorum queue stops taking a channel's messages", "https://github.com/rabbitmq/rabbitmq-server/pull/14589",
-         "rabbitmq 4.1.3 4.2.4", "publishers/stalled"),
+         "rabbitmq 4.1.3 4.2.4", "publishers/stalled", "^(?!.*log=stream)"),
 )
 # fmt: on
 

@@ -213,7 +213,7 @@ class Promise:
     @property
     def fresh(self) -> bool:
         """Whether the model forbids stale reads of registers and sets."""
-        return self.model in (None, "linearizable")
+        return self.model is None or self.model.partition(",")[0] == "linearizable"
 
     def __str__(self) -> str:
         text = f"{self.sentence.removesuffix('.')} ({self.source})." if self.source else self.sentence
