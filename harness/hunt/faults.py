@@ -118,7 +118,10 @@ class _FaultStyles:
 
     def aim_at_action(self) -> Faults | None:
         """Draw a fault that hits the node which has just begun an operator's action."""
-        actions = [*self._maintenance, *[MEMBERSHIP.name] * (MEMBERSHIP.name in self._kinds)]
+        actions = [
+            *self._maintenance,
+            *[MEMBERSHIP.name] * (MEMBERSHIP.name in self._kinds and self._has_peers),
+        ]
         if not actions or not self._isolating:
             return None
         action = self._random.choice(actions)
@@ -187,7 +190,7 @@ class _FaultStyles:
 
     def _add_target(self, kind: str) -> str:
         if kind == MEMBERSHIP.name:
-            return kind + self._random.choice(_CHANGES)
+            return kind + (self._random.choice(_CHANGES) if self._has_peers else ":restart")
         if kind_of(kind).isolates and self._has_peers:
             return kind + self._random.choice(["", "", ":leader", ":one"])
         return kind

@@ -29,8 +29,10 @@ from splitbrain.harness.test import Workload
 
 Settings = Literal["none", "all", "some"]
 
-TIME_LIMIT_SECONDS = 12.0
-"""The shortest main phase of a trial."""
+TIME_LIMIT_SECONDS = 18.0
+"""The shortest main phase of a trial. Starting and checking it takes about half as long again."""
+HIGH_LOAD_SECONDS = 8.0
+"""The shortest main phase of a trial with a high load, which takes the processor time of several others."""
 
 _LENGTHS = (2.0, 3.0, 3.0)
 """The main phase of a trial with faults, in units of `System.fault_seconds`."""
@@ -40,7 +42,6 @@ _HIGH_RATES = (4.0, 8.0)
 _RATE_MAX = 1000.0
 """One event loop performs and records all operations, and does not get much further."""
 _HIGH_LOAD_CHANCE = 1 / 10
-"""For a trial with faults. One without faults can find only races, so it always has a high load."""
 _CLIENTS_PER_NODE = (1, 2, 4)
 _HIGH_CLIENTS_PER_NODE = (4, 8)
 _SETTING_CHANCES = (0.25, 0.5, 0.75, 1.0)
@@ -72,15 +73,17 @@ def draw(
     for _ in range(_ATTEMPTS):
         nodes = random.choice(space.nodes)
         faults = draw_faults(space, given, nodes, experience, random)
+        # A trial without faults can find only races, so it always has a high load.
+        is_high = faults.nemesis == "none" or random.random() < _HIGH_LOAD_CHANCE
         if (model := faults.model) is None:
             name = _draw_workload(space, experience, random)
-            words = [*_draw_load(given, nodes, assembly.workload(name), faults, random)]
+            words = [*_draw_load(given, nodes, assembly.workload(name), is_high, random)]
             words += _draw_settings(space, settings, random)
         else:
             name, nodes = model.workload, value(parsed(model.options), "nodes")
             words = [word for word in model.options if word.startswith(_OF_MODEL) and word not in space.fixed]
         words += [f"--nodes={nodes}"] if nodes else []
-        words += _draw_times(space, given, assembly.workload(name), faults, random)
+        words += _draw_times(space, given, assembly.workload(name), faults, is_high, random)
         # The user's options come last, so they override the drawn ones.
         entry = plan.entry_of(parsed([*words, *space.fixed]), name, seed)
         if entry.state == "planned":
@@ -98,9 +101,8 @@ def _draw_workload(space: Space, experience: Experience, random: Random) -> str:
 
 
 def _draw_load(
-    given: Options, nodes: int | None, workload: Workload, faults: Faults, random: Random
+    given: Options, nodes: int | None, workload: Workload, is_high: bool, random: Random
 ) -> Iterator[str]:
-    is_high = faults.nemesis == "none" or random.random() < _HIGH_LOAD_CHANCE
     size = (nodes or value(given, "nodes") or 5) * value(given, "datacenters")
     clients = size * random.choice(_HIGH_CLIENTS_PER_NODE if is_high else _CLIENTS_PER_NODE)
     yield f"--concurrency={max(2, clients)}"
@@ -109,13 +111,14 @@ def _draw_load(
 
 
 def _draw_times(
-    space: Space, given: Options, workload: Workload, faults: Faults, random: Random
+    space: Space, given: Options, workload: Workload, faults: Faults, is_high: bool, random: Random
 ) -> Iterator[str]:
     """Yield the options for the faults and for the length of the main phase."""
     yield f"--nemesis={faults.nemesis}"
     yield f"--moment={faults.moment}"
+    least = HIGH_LOAD_SECONDS if is_high else TIME_LIMIT_SECONDS
     # A workload that asks for more than the default time measures something slow.
-    seconds = workload.time_limit if workload.time_limit > Workload.time_limit else TIME_LIMIT_SECONDS
+    seconds = workload.time_limit if workload.time_limit > Workload.time_limit else least
     if faults.nemesis != "none":
         unit = space.fault_seconds or 1.0
         duration = value(given, "fault-duration") or faults.duration * unit
@@ -123,7 +126,8 @@ def _draw_times(
         share = faults.duration / (faults.duration + faults.quiet)
         yield f"--interval={interval}"
         yield f"--fault-duration={interval * share:.3g}"
-        seconds = max(seconds, unit * random.choice(_LENGTHS), 2.25 * interval)  # a lead-in and two turns
+        length = min(_LENGTHS) if is_high else random.choice(_LENGTHS)
+        seconds = max(seconds, unit * length, 2.25 * interval)  # a lead-in and two turns
     yield f"--time-limit={seconds:g}"
 
 

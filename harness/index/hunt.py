@@ -44,7 +44,7 @@ class Cause:
         repeats = (
             f"It repeated in {_count_repeats(self.example)} of {_pluralize(reruns, 'rerun')}."
             if reruns
-            else "The hunt ended before a rerun."
+            else "It was not rerun."
         )
         return f"In {_pluralize(len(self.trials), 'trial')}, first after {clock(first)}. {repeats}"
 
