@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import itertools
 import time
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
@@ -20,17 +19,17 @@ _JOBS = 2
 def measure(splitbrain: Sequence[str], rows: Sequence[Row], seconds: float) -> None:
     """Run each workload in turn on the rows' common release, and print the outcomes and the symptoms."""
     release = rows[0].affected
-    names, started = list(workloads.registry()), time.monotonic()
-    turns = itertools.count()
+    names, started = deque(workloads.registry()), time.monotonic()
     outcomes: Counter[str] = Counter()
     found: dict[int, float] = {}
 
     def work() -> None:
-        while time.monotonic() - started < seconds:
-            name = names[next(turns) % len(names)]
+        while names and time.monotonic() - started < seconds:
+            name = names.popleft()
             results = run_test([*splitbrain, "test", *release.options, "--nemesis=all", f"--workload={name}"])
             if results is None:  # the workload is unknown, or the system does not promise it
                 continue
+            names.append(name)
             outcomes[results.outcome] += 1
             elapsed = time.monotonic() - started
             print(
