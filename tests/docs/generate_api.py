@@ -41,7 +41,7 @@ def list_definitions(body):
 def find_definition(name, value):
     """Return the source lines, node and docstring of the definition of a public object."""
     is_named = inspect.isclass(value) or inspect.isfunction(value)
-    modules = [value.__module__] if is_named else sorted(sys.modules)
+    name, modules = (value.__name__, [value.__module__]) if is_named else (name, sorted(sys.modules))
     for module in modules:
         if module.startswith("splitbrain.") and vars(sys.modules[module]).get(name) is value:
             lines, tree = parse(module)
@@ -80,7 +80,7 @@ def describe(name, value, level="##"):
             if member not in splitbrain.__all__:
                 yield from describe(f"{name}.{member}", getattr(value, member), "###")
         return
-    lines, node, text = find_definition(getattr(value, "__name__", name.rpartition(".")[2]), value)
+    lines, node, text = find_definition(name.rpartition(".")[2], value)
     yield f"`{format_signature(lines, node)}`"
     yield from format_docstring(text)
     for member, inner, text in list_definitions(node.body if isinstance(node, ast.ClassDef) else []):

@@ -1,4 +1,4 @@
-"""Redis with Sentinel, as its users have it: the library `redis` asks the sentinels who the master is."""
+"""The adapter for Redis with Sentinel. The library `redis` asks the sentinels for the master's address."""
 
 import json
 from collections.abc import Mapping
