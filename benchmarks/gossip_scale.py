@@ -31,7 +31,7 @@ from statistics import median
 
 from splitbrain.impl.gossip import LAN, MemberChanged, UserEvent, formulas
 from splitbrain.impl.gossip.config import SECOND
-from splitbrain.impl.gossip.effects import Effect, Warned
+from splitbrain.impl.gossip.effects import Effect, LogWarning
 from splitbrain.impl.simulation.gossip.pool import Pool
 
 PICTURE = Path(__file__).parents[1] / "docs" / "gossip-scale.svg"
@@ -118,7 +118,7 @@ def alarms(pool: Pool, seconds: int) -> Alarms:
     pool.run(seconds * SECOND)
     effects = [happened.effect for happened in pool.happened[cursor:]]
     changes = [effect.change for effect in effects if isinstance(effect, MemberChanged)]
-    warned = [effect for effect in effects if isinstance(effect, Warned)]
+    warned = [effect for effect in effects if isinstance(effect, LogWarning)]
     by_stream_only = sum("by stream but not by datagrams" in effect.text for effect in warned)
     return Alarms(changes.count("suspected"), changes.count("failed"), by_stream_only)
 

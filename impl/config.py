@@ -22,7 +22,7 @@ from splitbrain.impl.raft import Config as RaftConfig
 from splitbrain.impl.tls.settings import TlsConfig
 
 if TYPE_CHECKING:
-    from splitbrain.impl.records import Probe, Service
+    from splitbrain.impl.records import CheckSpec, Service
     from splitbrain.impl.watches.config import Watch
 
 SECOND_NS = 1_000_000_000
@@ -198,7 +198,7 @@ class AgentConfig:
     node_meta: dict[str, str] = field(default_factory=dict)
     services: tuple[Service, ...] = ()
     """The services defined in configuration files."""
-    checks: tuple[Probe, ...] = ()
+    checks: tuple[CheckSpec, ...] = ()
     definition_tokens: dict[str, str] = field(default_factory=dict, repr=False)
     """The `token` of each of these services and checks, by `records.definition_key`."""
     watches: tuple[Watch, ...] = ()
@@ -248,7 +248,7 @@ class AgentConfig:
     pid_file: str = ""
     dev: bool = False
 
-    def reloaded(self, written: AgentConfig) -> tuple[AgentConfig, list[str]]:
+    def apply_reload(self, written: AgentConfig) -> tuple[AgentConfig, list[str]]:
         """Return this configuration with the reloadable settings of `written`, and the changed keys that need
         a restart."""
         taken = replace(self, **{name: getattr(written, name) for name in RELOADED})

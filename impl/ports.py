@@ -110,7 +110,7 @@ class Network(Protocol):
         """Open a connection. Raises OSError if it fails. It may hang for minutes, so use a timeout."""
         ...
 
-    async def datagrams(
+    async def open_datagram_endpoint(
         self, factory: Callable[[], asyncio.DatagramProtocol], address: Address
     ) -> asyncio.DatagramTransport:
         """Send and receive datagrams at `address`."""

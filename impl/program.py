@@ -150,10 +150,10 @@ class Program:
         except (UsageError, BrokenConfig) as error:
             raise RequestFailed(f"the configuration stays as it was: {error}") from error
         written = replace(written, node_id=written.node_id.lower() or agent.config.node_id)
-        config, waiting = agent.config.reloaded(written)
+        config, waiting = agent.config.apply_reload(written)
         try:
             contexts = Contexts(config.tls)  # Reread the certificates even if their paths are unchanged.
-            await agent.local.redefine(config)
+            await agent.local.reload_definitions(config)
         except BrokenTls as error:
             raise RequestFailed(f"the configuration stays as it was: {error}") from error
         except OSError as error:
@@ -205,7 +205,7 @@ def _handle_signals(agent: Agent, api: HttpServer) -> None:
     async def shut_down(leave: bool) -> None:
         try:
             async with asyncio.timeout(STOP_SECONDS):
-                await agent.hand_over()
+                await agent.hand_over_leadership()
                 await api.close()  # Close the API first, because its requests still need the agent.
                 await agent.stop(leave=leave)
         except TimeoutError:

@@ -272,7 +272,7 @@ class SystemNetwork:
         _enable_keepalive(transport.get_extra_info("socket"))
         return transport
 
-    async def datagrams(
+    async def open_datagram_endpoint(
         self, factory: Callable[[], asyncio.DatagramProtocol], address: Address
     ) -> asyncio.DatagramTransport:
         # Bound here and not by the loop: uvloop's error does not say whether the address is taken.

@@ -65,7 +65,7 @@ class Check(msgspec.Struct, frozen=True, array_like=True):
     modify_index: int = 0
 
 
-class Probe(msgspec.Struct, frozen=True):
+class CheckSpec(msgspec.Struct, frozen=True):
     """The definition of a check that an agent runs."""
 
     id: str
@@ -98,12 +98,12 @@ class Probe(msgspec.Struct, frozen=True):
         return next((kind for kind, given in kinds.items() if given), "maintenance")
 
 
-def definition_key(row: Service | Check | Probe) -> str:
+def definition_key(row: Service | Check | CheckSpec) -> str:
     """Return a key that is unique among a node's services and checks."""
     return f"{'service' if isinstance(row, Service) else 'check'}/{row.id}"
 
 
-class Place(msgspec.Struct, frozen=True, array_like=True):
+class NodeCoordinate(msgspec.Struct, frozen=True, array_like=True):
     """The network coordinate that a node has reported."""
 
     node: str

@@ -14,10 +14,10 @@ from typing import Any, Generic, Literal, Protocol, TypeVar, get_args, get_origi
 
 import msgspec
 
-from splitbrain.impl.gossip import Answers, Gossip
+from splitbrain.impl.gossip import Gossip, QueryResult
 from splitbrain.impl.ports import Address, Disk
 from splitbrain.impl.raft import ConfigurationChange, Raft
-from splitbrain.impl.records import Place
+from splitbrain.impl.records import NodeCoordinate
 from splitbrain.impl.state import Command, Query, StateMachine
 
 Result = TypeVar("Result")
@@ -82,8 +82,8 @@ class Replica(Protocol):
     """A server's Raft member and its state, as requests use them. `impl.server.driver` has the details."""
 
     machine: StateMachine
-    signs: dict[str, int]
-    places: dict[str, Place]
+    session_renewals: dict[str, int]
+    pending_coordinates: dict[str, NodeCoordinate]
 
     @property
     def observers(self) -> SessionObservers: ...
@@ -100,7 +100,7 @@ class Replica(Protocol):
 
     def transfer_leadership(self, target: str | None = None) -> None: ...
 
-    async def transfer_ended(self) -> None: ...
+    async def wait_for_transfer(self) -> None: ...
 
 
 class GossipPool(Protocol):
@@ -108,10 +108,10 @@ class GossipPool(Protocol):
 
     name: str
 
-    async def ask(self, name: str, payload: bytes, relay_factor: int) -> Answers: ...
+    async def query(self, name: str, payload: bytes, relay_factor: int) -> QueryResult: ...
 
 
-class Standing(Protocol):
+class ServerContext(Protocol):
     """The interface through which inquiries and orders access the server that answers them."""
 
     @property
@@ -122,7 +122,7 @@ class Standing(Protocol):
 
     def identity(self) -> Identity: ...
 
-    def names(self) -> Mapping[str, str]:
+    def server_names(self) -> Mapping[str, str]:
         """Return the node names of the servers known from gossip, by server id."""
         ...
 
@@ -160,7 +160,7 @@ class Standing(Protocol):
         ...
 
 
-class Inquiry(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
+class ServerRequest(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
     """A request that the first server to receive it answers, whether or not it is the leader."""
 
     @property
@@ -168,27 +168,27 @@ class Inquiry(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type")
         """Whether answering it changes anything. Such an inquiry is never sent twice."""
         return False
 
-    async def answer(self, server: Standing) -> Result_co:
+    async def answer(self, server: ServerContext) -> Result_co:
         raise NotImplementedError
 
 
-class Order(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
+class LeaderRequest(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
     """A request that the leader carries out directly, without a log entry. It is never resent."""
 
-    async def answer(self, server: Standing) -> Result_co:
+    async def answer(self, server: ServerContext) -> Result_co:
         """Carry out the request on the leader, and return its result. Raises RequestFailed."""
         raise NotImplementedError
 
 
-Request = Query[Result] | Command[Result] | Inquiry[Result] | Order[Result]
+Request = Query[Result] | Command[Result] | ServerRequest[Result] | LeaderRequest[Result]
 
-CHANGES = (Command, Order)
+CHANGES = (Command, LeaderRequest)
 """The requests that only the leader carries out."""
 
 
 def has_effect(request: Request[Any]) -> bool:
     """Return whether the request may change something, even if its response is lost."""
-    return request.has_effect if isinstance(request, Inquiry) else isinstance(request, CHANGES)
+    return request.has_effect if isinstance(request, ServerRequest) else isinstance(request, CHANGES)
 
 
 class Reply(msgspec.Struct, Generic[Result_co], frozen=True):
@@ -235,7 +235,7 @@ class RequestFailed(Exception):
         return self.code in (Code.RETRY_ELSEWHERE, Code.RETRY_LATER)
 
     @property
-    def may_be_tried_again(self) -> bool:
+    def is_retryable(self) -> bool:
         """Whether any kind of request, including a write, may safely be retried after this failure."""
         return self.code in (Code.NO_LEADER, Code.BUSY)
 
@@ -257,6 +257,6 @@ def decode_result(request: Request[Any], data: bytes | memoryview) -> Any:
 
 
 @cache
-def has_lasting_result(kind: type[Request[Any]]) -> bool:
+def has_immutable_result(kind: type[Request[Any]]) -> bool:
     """Return whether this kind of request has an immutable result, which callers can share."""
     return get_origin(_result_type(kind)) is tuple

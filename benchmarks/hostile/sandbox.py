@@ -149,7 +149,9 @@ class Network:
     async def connect(self, factory: Callable[[], asyncio.Protocol], address: Address) -> Socket:
         raise ConnectionRefusedError("refused")
 
-    async def datagrams(self, factory: Callable[[], asyncio.DatagramProtocol], address: Address) -> Socket:
+    async def open_datagram_endpoint(
+        self, factory: Callable[[], asyncio.DatagramProtocol], address: Address
+    ) -> Socket:
         socket = Socket(address)
         self.udp[address[1]] = factory()
         self.udp[address[1]].connection_made(socket)

@@ -97,7 +97,11 @@ def packets() -> Iterator[bytes]:
             wire.Dead(1, name, "n3"),
         ]
         parts = [wire.encode(message) for message in messages]
-        yield from (*parts, wire.packet(parts[3:], checksum=False), wire.packet(parts[:1], checksum=True))
+        yield from (
+            *parts,
+            wire.encode_packet(parts[3:], checksum=False),
+            wire.encode_packet(parts[:1], checksum=True),
+        )
         for kind in range(10):
             yield _serf(kind, LTime=2, Node=name, From=name, ID=1, Prune=False)
     event = wire.pack({"ID": IDS[0], "n": "a", "p": b"x", "nf": "n.", "sf": "web", "tf": "a", "v": 1})

@@ -62,7 +62,7 @@ class _Rules:
         return None
 
 
-class Authority:
+class Authorizer:
     """The permissions of one token (Consul: Authorizer)."""
 
     def __init__(self, rules: Iterable[Rule], default_allows: bool, accessor: str) -> None:
@@ -104,9 +104,9 @@ class Authority:
     def require(self, access: Access, resource: Resource, name: str = "") -> None:
         """Raise Denied unless the token has `access` to the resource."""
         if not self.may(access, resource, name):
-            raise self.denial(access, resource, name)
+            raise self.make_denial(access, resource, name)
 
-    def denial(self, access: Access, resource: Resource, name: str = "") -> Denied:
+    def make_denial(self, access: Access, resource: Resource, name: str = "") -> Denied:
         """Return the Denied error for a missing permission, with Consul's message."""
         anonymous = self.accessor == ANONYMOUS_ID
         who = "anonymous token" if anonymous else f"token with AccessorID '{self.accessor}'"
@@ -118,7 +118,7 @@ class Authority:
         )
 
 
-class AllowAll(Authority):
+class AllowAll(Authorizer):
     """An authority that allows everything, for agents with ACLs disabled."""
 
     def __init__(self) -> None:

@@ -28,7 +28,7 @@ _PARTS: dict[type, str] = {Raft: "raft", Gossip: "gossip", StateMachine: "state"
 
 
 @cache
-def known() -> dict[str, Any]:
+def list_bugs() -> dict[str, Any]:
     """Return the class of each bug, by name."""
     return {
         name: part
@@ -41,7 +41,7 @@ def known() -> dict[str, Any]:
     }
 
 
-def sentence(part: type) -> str:
+def describe(part: type) -> str:
     """Return a bug's description: the first paragraph of its docstring, without the number."""
     words = " ".join((part.__doc__ or "").split("\n\n")[0].split())
     return re.sub(r"^[0-9]+[^.]*\. ", "", words)
@@ -49,7 +49,7 @@ def sentence(part: type) -> str:
 
 def make_agent_factory(name: str) -> AgentFactory:
     """Return a factory of agents that have the bug `name`."""
-    part = known()[name]
+    part = list_bugs()[name]
     if issubclass(part, Agent):
         return partial(part)
     parameter = next(_PARTS[kind] for kind in _PARTS if issubclass(part, kind))

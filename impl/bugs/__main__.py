@@ -19,10 +19,10 @@ def program(arguments: Sequence[str]) -> Program:
 def run(arguments: Sequence[str]) -> int:
     """List the bugs or run an agent with one, and return the exit code."""
     if not arguments:
-        for name, part in bugs.known().items():
-            sys.stdout.write(f"{name}: {bugs.sentence(part)}\n")
+        for name, part in bugs.list_bugs().items():
+            sys.stdout.write(f"{name}: {bugs.describe(part)}\n")
         return 0
-    if arguments[0] not in bugs.known():
+    if arguments[0] not in bugs.list_bugs():
         sys.stderr.write(f"no bug {arguments[0]!r}: without arguments all are listed\n")
         return USAGE_ERROR
     return main(list(arguments[1:]), agent=bugs.make_agent_factory(arguments[0]))

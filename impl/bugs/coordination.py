@@ -13,7 +13,7 @@ from splitbrain.impl.gossip import Member
 from splitbrain.impl.ports import Clock, Timer
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server.agent import Agent
-from splitbrain.impl.server.local import Local
+from splitbrain.impl.server.local import LocalState
 from splitbrain.impl.state import StateMachine, encode_command
 
 
@@ -73,7 +73,7 @@ class ForgetsWhatIsGone(StateMachine):
         return result
 
 
-class _LocalWithoutRetry(Local):
+class _LocalWithoutRetry(LocalState):
     async def _sync(self) -> bool:
         try:
             return await super()._sync()

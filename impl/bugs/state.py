@@ -14,11 +14,11 @@ from splitbrain.impl.state import StateMachine
 class RestoresIntoOldState(StateMachine):
     """34. A snapshot is merged into the existing state, so deleted keys return."""
 
-    def restoring(self, data: bytes) -> Iterator[None]:
+    def restore_in_steps(self, data: bytes) -> Iterator[None]:
         pairs = self.store[PAIRS]
         before = {pair.key: pair for pair in pairs}
-        yield from super().restoring(data)
-        pairs.exchange(before | {pair.key: pair for pair in pairs}, pairs.index)
+        yield from super().restore_in_steps(data)
+        pairs.replace_all(before | {pair.key: pair for pair in pairs}, pairs.index)
 
 
 class CountsWritesByKey(StateMachine):

@@ -42,7 +42,7 @@ def _make_authority(given: Arguments) -> None:
 
 
 def _make_certificate(given: Arguments) -> None:
-    from splitbrain.impl.tls.certificates import NoAuthority, make_certificate
+    from splitbrain.impl.tls.certificates import InvalidAuthority, make_certificate
 
     given.require_positional(0)
     kinds = [kind for kind in ("server", "client", "cli") if given[kind]]
@@ -68,7 +68,7 @@ def _make_certificate(given: Arguments) -> None:
     print_line(f"==> Using {authority[0]} and {authority[1]}")
     try:
         made = make_certificate(files, name, given["days"], names, addresses, both_ways=kind != "cli")
-    except NoAuthority as error:
+    except InvalidAuthority as error:
         raise CommandFailed(f"{authority[0]}, {authority[1]}: {error}") from None
     except ValueError as error:
         raise CommandFailed(f"-additional-dnsname, -additional-ipaddress: {error}") from None

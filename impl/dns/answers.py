@@ -44,10 +44,10 @@ from dns.rdtypes.IN.SRV import SRV
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Instance, Node
-from splitbrain.impl.features.query.execution import Asked, Execute
+from splitbrain.impl.features.query.execution import Execute, ExecuteParameters
 from splitbrain.impl.formats.durations import parse_duration
 from splitbrain.impl.http.backend import Tokens
-from splitbrain.impl.requests import Inquiry, Options, Reply, RequestFailed
+from splitbrain.impl.requests import Options, Reply, RequestFailed, ServerRequest
 from splitbrain.impl.server.routing import NO_PATH
 from splitbrain.impl.state import Query
 
@@ -91,7 +91,9 @@ class Agent(Protocol):
     @property
     def tokens(self) -> Tokens: ...
 
-    async def request(self, request: Query[Result] | Inquiry[Result], options: Options) -> Reply[Result]: ...
+    async def request(
+        self, request: Query[Result] | ServerRequest[Result], options: Options
+    ) -> Reply[Result]: ...
 
 
 class Record(NamedTuple):
@@ -270,7 +272,7 @@ class _Lookup:
         if datacenter:
             self._datacenter = datacenter[0]
 
-    async def _query_stale(self, query: Query[Result] | Inquiry[Result]) -> Result:
+    async def _query_stale(self, query: Query[Result] | ServerRequest[Result]) -> Result:
         """Run a stale query, so that names resolve without a leader. Raises NoSuchName for an unknown
         datacenter."""
         elsewhere = "" if self._datacenter == self._agent.config.datacenter else self._datacenter
@@ -302,7 +304,7 @@ class _Lookup:
     async def _look_up_prepared_query(self, name: str) -> Sequence[AnswerRecords]:
         """Execute a prepared query, and return the records of its instances in the query's order."""
         here = self._datacenter == self._agent.config.datacenter
-        asked = Asked(
+        asked = ExecuteParameters(
             name,
             self._agent.config.node_name if here else "",
             self._client,
@@ -368,7 +370,7 @@ class _Lookup:
     # --- Nodes and addresses
 
     async def _look_up_node(self, name: str) -> Sequence[AnswerRecords]:
-        on_node = await self._query_stale(catalog.OnNode(name))
+        on_node = await self._query_stale(catalog.GetNodeContents(name))
         if on_node is None:
             raise NoSuchName
         found: list[AnswerRecords] = []
@@ -405,7 +407,7 @@ class _Lookup:
             ip = dns.reversename.to_address(self._name)
         except (dns.exception.DNSException, ValueError):
             raise NoSuchName from None
-        there = await self._query_stale(catalog.AtAddress(ip))
+        there = await self._query_stale(catalog.FindByAddress(ip))
         name = None if there is None else self._qualified_name(there.name, there.kind)
         if name is None:
             raise NoSuchName

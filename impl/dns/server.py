@@ -13,7 +13,7 @@ from typing import Any, cast
 
 from splitbrain.impl.config import DNS_PORT
 from splitbrain.impl.http.backend import Agent
-from splitbrain.impl.net.connection_limit import Guests
+from splitbrain.impl.net.connection_limit import ConnectionLimiter
 from splitbrain.impl.ports import Address, Listener, Ports
 
 IN_PROGRESS_MAX = 1000
@@ -30,7 +30,7 @@ class DnsServer:
     def __init__(self, agent: Agent, ports: Ports) -> None:
         self._agent = agent
         self._random = ports.random
-        self._connection_limit = Guests(agent.config.http_max_conns_per_client)
+        self._connection_limit = ConnectionLimiter(agent.config.http_max_conns_per_client)
         self._tasks: set[asyncio.Task[None]] = set()
         self._in_progress = 0
         """The number of UDP queries being answered."""
@@ -39,7 +39,9 @@ class DnsServer:
     async def listen(self, ports: Ports, address: Address) -> None:
         """Listen on one more address, for both UDP and TCP. Raises OSError if the port is taken."""
         try:
-            self._open.append(await ports.network.datagrams(lambda: _DatagramProtocol(self), address))
+            self._open.append(
+                await ports.network.open_datagram_endpoint(lambda: _DatagramProtocol(self), address)
+            )
             self._open.append(await ports.network.listen(self._make_tcp_protocol, address))
         except OSError:
             self.close()
@@ -105,7 +107,7 @@ class DnsServer:
         except (TimeoutError, OSError, asyncio.IncompleteReadError):
             pass  # the client disconnected or timed out
         finally:
-            self._connection_limit.leave(client)
+            self._connection_limit.release(client)
             writer.close()
 
 

@@ -51,7 +51,7 @@ def get_cluster(store: Store) -> Cluster:
     return store[CLUSTER].get("") or Cluster()
 
 
-class Name(Command[bool], frozen=True, tag="name-cluster"):
+class AssignClusterId(Command[bool], frozen=True, tag="name-cluster"):
     """A command that assigns the cluster's id if it has none, or replaces it if `anew` is set.
 
     A server that misses the replacement belongs to a different cluster afterwards.
@@ -143,6 +143,6 @@ async def _handle_configuration(exchange: Exchange) -> Response:
 FEATURE = Feature(
     tables=(CLUSTER,),
     queries=(Get,),
-    commands=(Name, Configure),
+    commands=(AssignClusterId, Configure),
     routes={"/v1/operator/autopilot/configuration": Route(("GET", "PUT"), _handle_configuration)},
 )

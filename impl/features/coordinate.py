@@ -31,8 +31,8 @@ from splitbrain.impl.http.exchange import Exchange, Route, query_headers
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.ports import Ports
-from splitbrain.impl.records import Place
-from splitbrain.impl.requests import Inquiry, Options, Order, RequestFailed, Standing
+from splitbrain.impl.records import NodeCoordinate
+from splitbrain.impl.requests import LeaderRequest, Options, RequestFailed, ServerContext, ServerRequest
 from splitbrain.impl.state import Command, Query, Store
 
 SECOND_NS = 1_000_000_000
@@ -50,7 +50,7 @@ log = logging.getLogger("agent.coordinate")
 class Write(Command[bool], frozen=True, tag="coordinates"):
     """A command that stores the coordinates of registered nodes. Always returns True."""
 
-    places: tuple[Place, ...]
+    places: tuple[NodeCoordinate, ...]
 
     def apply(self, store: Store, index: int) -> bool:
         for place in self.places:
@@ -68,41 +68,45 @@ def _remove_coordinate(store: Store, index: int, node: str) -> None:
 catalog.NODE_REMOVED_HOOKS.append(_remove_coordinate)
 
 
-class Tell(Order[bool], frozen=True, tag="Coordinate.Update"):
+class UpdateCoordinate(LeaderRequest[bool], frozen=True, tag="Coordinate.Update"):
     """A request that queues a coordinate update for the leader's next batch. Always returns True."""
 
-    place: Place
+    place: NodeCoordinate
 
-    async def answer(self, server: Standing) -> bool:
+    async def answer(self, server: ServerContext) -> bool:
         if not self.place.coordinate.is_finite:
             raise RequestFailed("invalid coordinate")
-        if not server.gossip.coordinate.fits(self.place.coordinate):
+        if not server.gossip.coordinate.is_compatible_with(self.place.coordinate):
             raise RequestFailed("incompatible coordinate")
-        places, node = server.driver.places, self.place.node.lower()
+        places, node = server.driver.pending_coordinates, self.place.node.lower()
         if len(places) >= WAITING_MAX and node not in places:
             raise RequestFailed(f"{len(places)} coordinate updates are pending: try again later")
         places[node] = self.place
         return True
 
 
-class Get(Query[Place | None], frozen=True, tag="Coordinate.Node"):
+class Get(Query[NodeCoordinate | None], frozen=True, tag="Coordinate.Node"):
     node: str
 
-    def answer(self, store: Store) -> tuple[int, Place | None]:
+    def answer(self, store: Store) -> tuple[int, NodeCoordinate | None]:
         return store[PLACES].index, store[PLACES].get(self.node.lower())
 
 
-class List(Query[list[Place]], frozen=True, tag="Coordinate.ListNodes"):
-    def answer(self, store: Store) -> tuple[int, list[Place]]:
-        return store[PLACES].index, store[PLACES].under("")
+class List(Query[list[NodeCoordinate]], frozen=True, tag="Coordinate.ListNodes"):
+    def answer(self, store: Store) -> tuple[int, list[NodeCoordinate]]:
+        return store[PLACES].index, store[PLACES].rows_under("")
 
 
-class Datacenters(Inquiry[dict[str, list[Place]]], frozen=True, tag="Coordinate.ListDatacenters"):
+class Datacenters(
+    ServerRequest[dict[str, list[NodeCoordinate]]], frozen=True, tag="Coordinate.ListDatacenters"
+):
     """A request for the WAN coordinates of all servers, by datacenter."""
 
-    async def answer(self, server: Standing) -> dict[str, list[Place]]:
+    async def answer(self, server: ServerContext) -> dict[str, list[NodeCoordinate]]:
         return {
-            datacenter: [Place(node, where) for node, where in sorted(places.items()) if where is not None]
+            datacenter: [
+                NodeCoordinate(node, where) for node, where in sorted(places.items()) if where is not None
+            ]
             for datacenter, places in sorted(distances.server_coordinates(server.gossip).items())
         }
 
@@ -118,14 +122,14 @@ async def send_coordinate_updates(agent: Agent, ports: Ports) -> None:
         await ports.clock.sleep(pause_ns + ports.random.randrange(pause_ns))
         try:
             options = Options(token=agent.tokens.agent)
-            await agent.request(Tell(Place(config.node_name, agent.coordinate)), options)
+            await agent.request(UpdateCoordinate(NodeCoordinate(config.node_name, agent.coordinate)), options)
         except RequestFailed as error:
             log.debug("cannot send this node's coordinate to the leader: %s", error)
 
 
 async def replicate_coordinates(leader: Leader) -> None:
     """Replicate the pending coordinate updates in batches. This is a leader duty."""
-    pending = leader.places
+    pending = leader.pending_coordinates
     pending.clear()  # drop the updates of an earlier term
     while True:
         await leader.clock.sleep(WRITE_NS)
@@ -146,7 +150,7 @@ class CoordinateBody(msgspec.Struct, frozen=True, rename="pascal"):
     token: str = ""
 
 
-def _coordinate_json(place: Place) -> dict[str, Any]:
+def _coordinate_json(place: NodeCoordinate) -> dict[str, Any]:
     return {"Node": place.node, "Segment": "", "Coord": place.coordinate}
 
 
@@ -176,7 +180,9 @@ async def _get_node(exchange: Exchange) -> Response:
     reply = await exchange.request(Get(name))
     if reply.result is None or not _is_default_segment(exchange):
         return Response(404, query_headers(reply))
-    return exchange.json([_coordinate_json(Place(name, reply.result.coordinate))], *query_headers(reply))
+    return exchange.json(
+        [_coordinate_json(NodeCoordinate(name, reply.result.coordinate))], *query_headers(reply)
+    )
 
 
 def _is_default_segment(exchange: Exchange) -> bool:
@@ -188,7 +194,7 @@ async def _update(exchange: Exchange) -> Response:
     given = await body.read(exchange, CoordinateBody)
     if given.segment:
         raise HttpError(400, f"Segment {given.segment!r}: there are no network segments")
-    await exchange.request(Tell(Place(given.node, given.coord)), at_once=True)
+    await exchange.request(UpdateCoordinate(NodeCoordinate(given.node, given.coord)), at_once=True)
     return Response(200)
 
 
@@ -205,7 +211,7 @@ def _coordinate_route(method: str, handler: Callable[[Exchange], Awaitable[Respo
 
 FEATURE = Feature(
     tables=(PLACES,),
-    queries=(Get, List, Distances, Datacenters, Tell),
+    queries=(Get, List, Distances, Datacenters, UpdateCoordinate),
     commands=(Write,),
     routes={
         "/v1/coordinate/datacenters": _coordinate_route("GET", _list_datacenters),

@@ -5,13 +5,13 @@ from __future__ import annotations
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import Response
-from splitbrain.impl.requests import Inquiry, Standing
+from splitbrain.impl.requests import ServerContext, ServerRequest
 
 
-class Datacenters(Inquiry[list[str]], frozen=True, tag="Catalog.ListDatacenters"):
+class Datacenters(ServerRequest[list[str]], frozen=True, tag="Catalog.ListDatacenters"):
     """A request for all known datacenters: the responding server's own first, then the rest by distance."""
 
-    async def answer(self, server: Standing) -> list[str]:
+    async def answer(self, server: ServerContext) -> list[str]:
         return [server.identity().datacenter, *server.datacenters()]
 
 

@@ -25,13 +25,13 @@ import msgspec
 from splitbrain.impl import gossip
 from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.features.feature import Feature
-from splitbrain.impl.formats.regexp import pattern
+from splitbrain.impl.formats.regexp import make_matcher
 from splitbrain.impl.http.backend import LocalState
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.parameters import parse_key, parse_options
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.records import Event
-from splitbrain.impl.requests import Code, Inquiry, RequestFailed, Standing, wait_ns
+from splitbrain.impl.requests import Code, RequestFailed, ServerContext, ServerRequest, wait_ns
 
 PREFIX = "consul:event:"
 """The prefix of user events' names in the gossip pool, which Consul also uses for internal events."""
@@ -59,35 +59,35 @@ class EventBuffer:
         self._changed = asyncio.Event()
         """An asyncio event that is set and replaced whenever a user event is stored."""
 
-    def hear(self, told: gossip.UserEvent) -> None:
+    def receive(self, received: gossip.UserEvent) -> None:
         """Store a gossip event if it is a valid, new user event whose filters match this agent."""
-        if not told.name.startswith(PREFIX):
+        if not received.name.startswith(PREFIX):
             return
         try:
-            event = _decode(told.payload)
+            event = _decode(received.payload)
             UUID(event.id)  # `list_index` needs a UUID
-            if told.name != PREFIX + event.name:  # ACLs authorized only the outer name
+            if received.name != PREFIX + event.name:  # ACLs authorized only the outer name
                 raise ValueError(f"its payload has the name {event.name!r}")
             if not self._matches_filters(event):
                 return
         except (msgspec.MsgspecError, ValueError, RecursionError) as error:
-            log.warning("ignoring the malformed event %r: %s", told.name, error)
+            log.warning("ignoring the malformed event %r: %s", received.name, error)
             return
         # A Consul agent fires an event again if the server's response is lost.
         if all(event.id != known.id for _, known in self._events):
-            self._events.append((told.lamport_time, event))
+            self._events.append((received.lamport_time, event))
             self._changed.set()
             self._changed = asyncio.Event()
 
     def _matches_filters(self, event: Event) -> bool:
         """Return whether an event's filters match this agent. Raises ValueError for an invalid pattern."""
-        if event.node and not pattern(event.node)(self._node):
+        if event.node and not make_matcher(event.node)(self._node):
             return False
         if not event.service:
             return True
-        named = [one for one in self._local.services.values() if pattern(event.service)(one.name)]
+        named = [one for one in self._local.services.values() if make_matcher(event.service)(one.name)]
         return bool(named) and (
-            not event.tag or any(pattern(event.tag)(tag) for one in named for tag in one.tags)
+            not event.tag or any(make_matcher(event.tag)(tag) for one in named for tag in one.tags)
         )
 
     def with_name(self, name: str) -> list[tuple[int, Event]]:
@@ -114,7 +114,7 @@ def list_index(events: list[tuple[int, Event]]) -> int:
     return (id_ >> 64) ^ (id_ & (2**64 - 1))
 
 
-class Fire(Inquiry[bool], frozen=True, tag="Internal.EventFire"):
+class Fire(ServerRequest[bool], frozen=True, tag="Internal.EventFire"):
     """A request to broadcast a user event, which any server can handle. Always returns True."""
 
     name: str
@@ -124,7 +124,7 @@ class Fire(Inquiry[bool], frozen=True, tag="Internal.EventFire"):
     def has_effect(self) -> bool:
         return True
 
-    async def answer(self, server: Standing) -> bool:
+    async def answer(self, server: ServerContext) -> bool:
         try:
             server.fire(PREFIX + self.name, self.event)
         except gossip.TooLarge as error:
@@ -145,7 +145,7 @@ async def _fire(exchange: Exchange) -> Response:
         raise RequestFailed("Cannot provide tag filter without service filter")
     for of, expression in patterns.items():
         try:
-            pattern(expression)
+            make_matcher(expression)
         except ValueError as error:
             raise RequestFailed(f"Invalid {of} filter: {error}") from None
     payload = await exchange.body(PAYLOAD_BYTES_MAX)

@@ -9,8 +9,8 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.http.exchange import Route
 from splitbrain.impl.ports import Clock
-from splitbrain.impl.records import Place
-from splitbrain.impl.requests import Inquiry, Order
+from splitbrain.impl.records import NodeCoordinate
+from splitbrain.impl.requests import LeaderRequest, ServerRequest
 from splitbrain.impl.state import Command, Query, Schema, Store
 
 Result = TypeVar("Result")
@@ -31,13 +31,15 @@ class Leader(Protocol):
     def last_applied(self) -> int: ...
 
     @property
-    def signs(self) -> dict[str, int]:
-        """When each session with a TTL was last renewed, by id. It is not replicated (`Driver.signs`)."""
+    def session_renewals(self) -> dict[str, int]:
+        """When each session with a TTL was last renewed, by id. It is not replicated
+        (`Driver.session_renewals`)."""
         ...
 
     @property
-    def places(self) -> dict[str, Place]:
-        """The coordinate updates that are waiting to be replicated, by node name (`Driver.places`)."""
+    def pending_coordinates(self) -> dict[str, NodeCoordinate]:
+        """The coordinate updates that are waiting to be replicated, by node name
+        (`Driver.pending_coordinates`)."""
         ...
 
     def members(self) -> Sequence[Member]:
@@ -70,7 +72,7 @@ class Feature(NamedTuple):
     """The tables, requests, routes and leader duties of one API. Every part is optional."""
 
     tables: tuple[Schema[Any], ...] = ()
-    queries: tuple[type[Query[Any] | Inquiry[Any] | Order[Any]], ...] = ()
+    queries: tuple[type[Query[Any] | ServerRequest[Any] | LeaderRequest[Any]], ...] = ()
     commands: tuple[type[Command[Any]], ...] = ()
     routes: Mapping[str, Route] = {}
     """The HTTP routes by path. A path that ends in "/" matches everything below it."""

@@ -20,7 +20,7 @@ from splitbrain.impl.state import Query, Store
 STATES = ("any", catalog.PASSING, catalog.WARNING, catalog.CRITICAL)
 
 
-class InState(Query[list[Check]], frozen=True, tag="Health.ChecksInState"):
+class ListChecksInState(Query[list[Check]], frozen=True, tag="Health.ChecksInState"):
     """A query for all checks with a status, or for every check if `state` is "any"."""
 
     state: str
@@ -31,7 +31,7 @@ class InState(Query[list[Check]], frozen=True, tag="Health.ChecksInState"):
 
 
 async def _list_node_checks(exchange: Exchange) -> Response:
-    reply = await exchange.request(catalog.OnNode(catalog.name_in_path(exchange, "node")))
+    reply = await exchange.request(catalog.GetNodeContents(catalog.name_in_path(exchange, "node")))
     checks = () if reply.result is None else reply.result.checks
     return await exchange.json_filtered_list(checks, catalog.check_json, *query_headers(reply))
 
@@ -48,7 +48,7 @@ async def _list_checks_in_state(exchange: Exchange) -> Response:
     state = exchange.path.decode(errors="replace")
     if not state:
         raise HttpError(400, "Missing check state")
-    reply = await exchange.request(InState(state))
+    reply = await exchange.request(ListChecksInState(state))
     checks = await sort_by_distance(exchange, reply.result, attrgetter("node"))
     return await exchange.json_filtered_list(checks, catalog.check_json, *query_headers(reply))
 
@@ -98,7 +98,7 @@ def is_passing(instance: Instance) -> bool:
 
 
 FEATURE = Feature(
-    queries=(InState,),
+    queries=(ListChecksInState,),
     routes={
         "/v1/health/node/": Route(("GET",), _list_node_checks),
         "/v1/health/checks/": Route(("GET",), _list_service_checks),

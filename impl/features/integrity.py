@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from splitbrain.impl.features import catalog, kv, sessions
-from splitbrain.impl.features.catalog.rows import CHECK_IDS, SERVICE_IDS, Named, join_key
+from splitbrain.impl.features.catalog.rows import CHECK_IDS, SERVICE_IDS, IndexRow, join_key
 from splitbrain.impl.features.query import rows as query
 from splitbrain.impl.state import Schema
 
@@ -48,28 +48,28 @@ def find_inconsistency(rows: Rows) -> str:
 def _expected_indexes(rows_of: RowsOf) -> ExpectedIndexes:
     """Yield each index table with the rows that it must contain."""
     nodes = rows_of(catalog.NODES).values()
-    yield catalog.NODE_IDS, [Named(one.id, one.name.lower()) for one in nodes if one.id]
+    yield catalog.NODE_IDS, [IndexRow(one.id, one.name.lower()) for one in nodes if one.id]
     yield (
         SERVICE_IDS,
         [
-            Named(join_key(one.node.lower(), one.id.lower()), one.name.lower())
+            IndexRow(join_key(one.node.lower(), one.id.lower()), one.name.lower())
             for one in rows_of(catalog.SERVICES).values()
         ],
     )
     yield (
         CHECK_IDS,
         [
-            Named(join_key(one.node.lower(), one.id.lower()), one.service_id.lower())
+            IndexRow(join_key(one.node.lower(), one.id.lower()), one.service_id.lower())
             for one in rows_of(catalog.CHECKS).values()
         ],
     )
     yield (
         sessions.OF_NODES,
-        [Named(f"{one.node.lower()}\0{one.id}", one.id) for one in rows_of(sessions.SESSIONS).values()],
+        [IndexRow(f"{one.node.lower()}\0{one.id}", one.id) for one in rows_of(sessions.SESSIONS).values()],
     )
     pairs = rows_of(kv.PAIRS).values()
     yield kv.LOCKS, [kv.Lock(one.session, one.key) for one in pairs if one.session is not None]
     for indexes in MORE_INDEXES:
         yield from indexes(rows_of)
     queries = rows_of(query.QUERIES).values()
-    yield query.KEYS, [Named(key, one.id) for one in queries for key in query.index_keys(one)]
+    yield query.KEYS, [IndexRow(key, one.id) for one in queries for key in query.index_keys(one)]

@@ -20,7 +20,15 @@ from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.gossip import Malformed, TooLarge, keys
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import HttpError, Response
-from splitbrain.impl.requests import DEFAULT, Code, GossipPool, Inquiry, Options, RequestFailed, Standing
+from splitbrain.impl.requests import (
+    DEFAULT,
+    Code,
+    GossipPool,
+    Options,
+    RequestFailed,
+    ServerContext,
+    ServerRequest,
+)
 
 REQUEST_BYTES_MAX = 64 * 1024
 RELAY_FACTOR_MAX = 5
@@ -42,7 +50,7 @@ class Ring(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, rename
     error: str = ""
 
 
-class KeyringOperation(Inquiry[list[Ring]], frozen=True, tag="Internal.KeyringOperation"):
+class KeyringOperation(ServerRequest[list[Ring]], frozen=True, tag="Internal.KeyringOperation"):
     """A request to list, install, use or remove a gossip key, which any server can handle."""
 
     question: str
@@ -58,7 +66,7 @@ class KeyringOperation(Inquiry[list[Ring]], frozen=True, tag="Internal.KeyringOp
     def has_effect(self) -> bool:
         return self.question != keys.LIST
 
-    async def answer(self, server: Standing) -> list[Ring]:
+    async def answer(self, server: ServerContext) -> list[Ring]:
         datacenter = server.identity().datacenter
         pools = server.pools[:1] if self.here_only else server.pools
         asked = [self._query_pool(pool, datacenter) for pool in reversed(pools)]
@@ -68,7 +76,7 @@ class KeyringOperation(Inquiry[list[Ring]], frozen=True, tag="Internal.KeyringOp
 
     async def _query_pool(self, pool: GossipPool, datacenter: str) -> list[Ring]:
         try:
-            answers = await pool.ask(self.question, keys.encode_request(self.key), self.relay_factor)
+            answers = await pool.query(self.question, keys.encode_request(self.key), self.relay_factor)
         except TooLarge as too_large:
             raise RequestFailed(str(too_large)) from None
         installed: Counter[str] = Counter()
@@ -101,7 +109,7 @@ class KeyringOperation(Inquiry[list[Ring]], frozen=True, tag="Internal.KeyringOp
         )
         return [ring]
 
-    async def _query_datacenter(self, server: Standing, datacenter: str) -> list[Ring]:
+    async def _query_datacenter(self, server: ServerContext, datacenter: str) -> list[Ring]:
         there = msgspec.structs.replace(self, here_only=True, options=DEFAULT)
         options = msgspec.structs.replace(self.options, datacenter=datacenter)
         try:

@@ -94,11 +94,11 @@ def get(store: Store, key: str) -> tuple[int, Pair | None]:
 
 def get_tree(store: Store, prefix: str) -> tuple[int, list[Pair]]:
     """Return the query index and the pairs whose keys start with `prefix`, sorted."""
-    pairs = store[PAIRS].under(prefix)
+    pairs = store[PAIRS].rows_under(prefix)
     if not prefix:
         return store[PAIRS].index, pairs
     changes = map(attrgetter("modify_index"), pairs)
-    removals = map(attrgetter("index"), store[TOMBSTONES].under(prefix))
+    removals = map(attrgetter("index"), store[TOMBSTONES].rows_under(prefix))
     return max((*changes, *removals), default=store[PAIRS].index), pairs
 
 
@@ -236,7 +236,7 @@ class DeleteTree(Command[bool], frozen=True, tag="delete-tree"):
 
     def apply(self, store: Store, index: int) -> bool:
         if len(store[LOCKS]):
-            for pair in store[PAIRS].under(self.prefix):
+            for pair in store[PAIRS].rows_under(self.prefix):
                 _remove_lock(store, index, pair)
         if store[PAIRS].remove_under(index, self.prefix):
             store[TOMBSTONES].remove_under(index, self.prefix)
@@ -305,7 +305,7 @@ def _remove_lock(store: Store, index: int, pair: Pair) -> None:
 
 def _release_session_keys(store: Store, index: int, session: sessions.Session) -> list[str]:
     """Release or delete the keys that an ended session had locked, and return them."""
-    keys = [lock.key for lock in store[LOCKS].under(f"{session.id}\0")]
+    keys = [lock.key for lock in store[LOCKS].rows_under(f"{session.id}\0")]
     for key in keys:
         pair = store[PAIRS].get(key)
         assert pair is not None

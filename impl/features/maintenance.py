@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from splitbrain.impl.records import Probe
+from splitbrain.impl.records import CheckSpec
 
 MAINTENANCE_IDS = ("_node_maintenance", "_service_maintenance:")
 """The prefixes of the ids of maintenance checks."""
 
 
-def node_check(reason: str) -> Probe:
+def node_check(reason: str) -> CheckSpec:
     """Return the check that marks the whole node as under maintenance."""
-    return Probe("_node_maintenance", "Node Maintenance Mode", reason or _default_reason("node"))
+    return CheckSpec("_node_maintenance", "Node Maintenance Mode", reason or _default_reason("node"))
 
 
-def service_check(id_: str, reason: str) -> Probe:
+def service_check(id_: str, reason: str) -> CheckSpec:
     name = f"_service_maintenance:{id_}"
-    return Probe(name, "Service Maintenance Mode", reason or _default_reason("service"), id_)
+    return CheckSpec(name, "Service Maintenance Mode", reason or _default_reason("service"), id_)
 
 
 def _default_reason(what: str) -> str:

@@ -18,7 +18,7 @@ from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.http.exchange import Exchange, Route, query_headers
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
-from splitbrain.impl.requests import Order, Standing
+from splitbrain.impl.requests import LeaderRequest, ServerContext
 from splitbrain.impl.state import Command, Query, Schema, Store, encode_command
 
 KINDS = frozenset(
@@ -71,7 +71,7 @@ class Root(msgspec.Struct, frozen=True):
 ROOTS = Schema("connect-ca-roots", Root, lambda row: "")
 
 
-class Begin(Command[bool], frozen=True, tag="connect-ca"):
+class PutRoot(Command[bool], frozen=True, tag="connect-ca"):
     """A command that stores the root certificate, unless one exists."""
 
     root: Root
@@ -82,7 +82,7 @@ class Begin(Command[bool], frozen=True, tag="connect-ca"):
         return True
 
 
-class Make(Order[bool], frozen=True, tag="ConnectCA.Make"):
+class CreateRoot(LeaderRequest[bool], frozen=True, tag="ConnectCA.Make"):
     """A request to create the root certificate, unless one exists. Always returns True.
 
     The leader generates it, because a caller that supplied one could keep its private key.
@@ -90,14 +90,16 @@ class Make(Order[bool], frozen=True, tag="ConnectCA.Make"):
 
     trust_domain: Annotated[str, msgspec.Meta(max_length=255)]
 
-    async def answer(self, server: Standing) -> bool:
+    async def answer(self, server: ServerContext) -> bool:
         if server.driver.machine.store[ROOTS].get("") is not None:
             return True
         # Imported here, because few agents need it.
         from splitbrain.impl.tls.certificates import make_authority
 
         pem, _ = make_authority("Consul CA Root Cert", ROOT_DAYS)
-        done: bool = await server.driver.propose(encode_command(Begin(Root(self.trust_domain, pem.decode()))))
+        done: bool = await server.driver.propose(
+            encode_command(PutRoot(Root(self.trust_domain, pem.decode())))
+        )
         return done
 
 
@@ -112,7 +114,7 @@ async def _get_roots(exchange: Exchange) -> Response:
         raise HttpError(500, NO_CONNECT)
     reply = await exchange.request(Roots())
     if reply.result is None:
-        await exchange.request(Make(config.connect_cluster_id or exchange.agent.new_id()), at_once=True)
+        await exchange.request(CreateRoot(config.connect_cluster_id or exchange.agent.new_id()), at_once=True)
         reply = await exchange.request(Roots())
     root = reply.result
     assert root is not None
@@ -163,8 +165,8 @@ async def _refuse_peering(exchange: Exchange) -> Response:
 
 FEATURE = Feature(
     tables=(ROOTS,),
-    commands=(Begin,),
-    queries=(ConfigEntries, Roots, Make),
+    commands=(PutRoot,),
+    queries=(ConfigEntries, Roots, CreateRoot),
     routes={
         "/v1/config/": Route(("GET", "DELETE"), _handle_config_entry),
         "/v1/config": Route(("PUT",), _refuse_connect),

@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import TEXT, HttpError, Response
-from splitbrain.impl.telemetry.monitor import following
+from splitbrain.impl.telemetry.monitor import subscribe
 from splitbrain.impl.telemetry.samples import Sample
 
 LABELS = {"api.http": ("method", "path")}
@@ -90,8 +90,8 @@ def _sample_json(metric: Metric) -> dict[str, Any]:
         "Name": metric.name,
         "Count": sample.count,
         "Sum": sample.total,
-        "Min": sample.least,
-        "Max": sample.most,
+        "Min": sample.minimum,
+        "Max": sample.maximum,
         "Mean": sample.mean,
         "Stddev": sample.deviation,
         "Labels": metric.labels,
@@ -128,7 +128,7 @@ async def _monitor(exchange: Exchange) -> Response:
 
 async def _stream_log_lines(exchange: Exchange, level: int, as_json: bool) -> AsyncIterator[bytes]:
     """Yield the agent's log lines at `level` and above, until the client disconnects."""
-    with following(level, as_json) as follower:
+    with subscribe(level, as_json) as follower:
         while True:
             yield (await exchange.await_while_connected(follower.next())).encode(errors="backslashreplace")
 

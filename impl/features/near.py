@@ -13,7 +13,7 @@ from math import inf
 from typing import TypeVar
 
 from splitbrain.impl.http.exchange import Exchange
-from splitbrain.impl.records import Place
+from splitbrain.impl.records import NodeCoordinate
 from splitbrain.impl.state import Query, Schema, Store
 
 Item = TypeVar("Item")
@@ -22,7 +22,7 @@ BATCH_SIZE = 1000
 """How many nodes one `Distances` query covers. That takes a server about a millisecond."""
 
 
-PLACES = Schema("coordinates", Place, lambda place: place.node.lower())
+PLACES = Schema("coordinates", NodeCoordinate, lambda place: place.node.lower())
 
 
 def distances_from(store: Store, near: str, nodes: Sequence[str]) -> list[float]:
@@ -34,7 +34,7 @@ def distances_from(store: Store, near: str, nodes: Sequence[str]) -> list[float]
     places = [store[PLACES].get(node.lower()) for node in nodes]
     return [
         here.coordinate.distance_to(place.coordinate)
-        if place is not None and here.coordinate.fits(place.coordinate)
+        if place is not None and here.coordinate.is_compatible_with(place.coordinate)
         else inf
         for place in places
     ]

@@ -17,7 +17,7 @@ from splitbrain.impl.formats.durations import format_duration
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import HttpError, Response
 from splitbrain.impl.raft import ProposalRefused, RemoveServer, Role, TransferRefused
-from splitbrain.impl.requests import Code, Order, RequestFailed, Standing
+from splitbrain.impl.requests import Code, LeaderRequest, RequestFailed, ServerContext
 
 SECOND_NS = 1_000_000_000
 LAST_CONTACT_NS_MIN = SECOND_NS // 2
@@ -41,9 +41,9 @@ class Peer(msgspec.Struct, frozen=True, rename={"id": "ID"}):
     protocol: str = msgspec.field(name="ProtocolVersion", default="3")
 
 
-def list_peers(server: Standing) -> list[Peer]:
+def list_peers(server: ServerContext) -> list[Peer]:
     """Return the Raft peers as the leader `server` sees them."""
-    core, names = server.core, server.names()
+    core, names = server.core, server.server_names()
     peers = []
     for one in core.configuration.servers:
         progress = core.progress.get(one.id)
@@ -62,19 +62,19 @@ def list_peers(server: Standing) -> list[Peer]:
     return peers
 
 
-class ListPeers(Order[list[Peer]], frozen=True, tag="Operator.RaftGetConfiguration"):
-    async def answer(self, server: Standing) -> list[Peer]:
+class ListPeers(LeaderRequest[list[Peer]], frozen=True, tag="Operator.RaftGetConfiguration"):
+    async def answer(self, server: ServerContext) -> list[Peer]:
         return list_peers(server)
 
 
-class RemovePeer(Order[bool], frozen=True, tag="Operator.RaftRemovePeer"):
+class RemovePeer(LeaderRequest[bool], frozen=True, tag="Operator.RaftRemovePeer"):
     """A request to remove a dead server from the Raft configuration, by id or address."""
 
     peer: str
     by: str = "id"
     """The parameter that `peer` came from, "id" or "address", for error messages."""
 
-    async def answer(self, server: Standing) -> bool:
+    async def answer(self, server: ServerContext) -> bool:
         peers = list_peers(server)
         found = next((peer for peer in peers if self.peer in (peer.id, peer.address)), None)
         if found is None:
@@ -97,20 +97,20 @@ class RemovePeer(Order[bool], frozen=True, tag="Operator.RaftRemovePeer"):
         return True
 
 
-class TransferLeader(Order[bool], frozen=True, tag="Operator.TransferLeader"):
+class TransferLeader(LeaderRequest[bool], frozen=True, tag="Operator.TransferLeader"):
     """A request to transfer leadership to `peer`, or to the most up-to-date voter. Returns whether it
     worked."""
 
     peer: str | None = None
 
-    async def answer(self, server: Standing) -> bool:
+    async def answer(self, server: ServerContext) -> bool:
         try:
             server.driver.transfer_leadership(self.peer)
         except TransferRefused as error:
             raise RequestFailed(f"cannot find peer: {error}") from error
         except ProposalRefused as error:
             raise RequestFailed(str(error)) from error
-        await server.driver.transfer_ended()
+        await server.driver.wait_for_transfer()
         return server.core.role is not Role.LEADER
 
 
@@ -124,7 +124,7 @@ class Health(msgspec.Struct, frozen=True):
     healthy: bool
 
 
-def servers_health(server: Standing) -> list[Health]:
+def servers_health(server: ServerContext) -> list[Health]:
     """Return the health of every Raft peer. `server` must be the leader."""
     core, autopilot = server.core, get_cluster(server.driver.machine.store).autopilot
     found = []
@@ -139,8 +139,8 @@ def servers_health(server: Standing) -> list[Health]:
     return found
 
 
-class ServerHealth(Order[list[Health]], frozen=True, tag="Operator.ServerHealth"):
-    async def answer(self, server: Standing) -> list[Health]:
+class ServerHealth(LeaderRequest[list[Health]], frozen=True, tag="Operator.ServerHealth"):
+    async def answer(self, server: ServerContext) -> list[Health]:
         return servers_health(server)
 
 

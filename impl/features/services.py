@@ -19,7 +19,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.impl.acl.authority import Authority
+from splitbrain.impl.acl.authority import Authorizer
 from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import catalog, maintenance
@@ -31,7 +31,7 @@ from splitbrain.impl.http import body
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import TEXT, HttpError, Response
-from splitbrain.impl.records import Probe, definition_key
+from splitbrain.impl.records import CheckSpec, definition_key
 
 READ, WRITE = Access.READ, Access.WRITE
 
@@ -88,8 +88,9 @@ class CheckDefinition(msgspec.Struct, frozen=True, rename="pascal"):
     namespace: str = ""
     partition: str = ""
 
-    def to_probe(self, id_: str, name: str, service_id: str, *, scripts: bool) -> Probe:
-        """Convert the definition to a `Probe`, with `id_` and `name` as defaults. Raises HttpError 400."""
+    def to_probe(self, id_: str, name: str, service_id: str, *, scripts: bool) -> CheckSpec:
+        """Convert the definition to a `CheckSpec`, with `id_` and `name` as defaults. Raises HttpError
+        400."""
         others = (
             self.udp,
             self.grpc,
@@ -124,7 +125,7 @@ class CheckDefinition(msgspec.Struct, frozen=True, rename="pascal"):
         except catalog.InvalidChange as error:
             raise _invalid_check_error(str(error)) from None
         after_ns = _duration_ns(self.deregister_critical_service_after)
-        return Probe(
+        return CheckSpec(
             self.check_id or self.id or id_,
             self.name or name,
             self.notes,
@@ -213,7 +214,7 @@ class ServiceDefinition(msgspec.Struct, frozen=True, rename="pascal"):
         own = catalog.AddressBody(self.address, self.port)
         return {f"lan_ipv{version}": own, f"wan_ipv{version}": own, **self.tagged_addresses}
 
-    def to_probes(self, *, scripts: bool) -> list[Probe]:
+    def to_probes(self, *, scripts: bool) -> list[CheckSpec]:
         """Return the checks embedded in the service definition. Raises HttpError 400 if one is invalid."""
         given = [one for one in (*self.checks, self.check) if one not in (None, CheckDefinition())]
         id_ = self.id or self.name
@@ -249,7 +250,7 @@ def add_definitions(config: AgentConfig, services: Sequence[Any], checks: Sequen
     """
     scripts = config.enable_local_script_checks
     made: dict[str, Service] = {}
-    probes: list[Probe] = []
+    probes: list[CheckSpec] = []
     tokens: dict[str, str] = {}
     for number, given in enumerate(services, 1):
         with _locate_errors("services", number, given):
@@ -299,14 +300,14 @@ async def _register(exchange: Exchange) -> Response:
     return await _respond_after_sync(exchange)
 
 
-def _require_service_write(exchange: Exchange, authority: Authority, id_: str) -> None:
+def _require_service_write(exchange: Exchange, authority: Authorizer, id_: str) -> None:
     """Require write access to the local service with this id, if it exists. Raises Denied."""
     known = exchange.agent.local.services.get(id_)
     if known is not None:
         authority.require(WRITE, "service", known.name)
 
 
-def _require_check_write(exchange: Exchange, authority: Authority, id_: str) -> None:
+def _require_check_write(exchange: Exchange, authority: Authorizer, id_: str) -> None:
     """Require write access to the service or node of a local check, if the check exists. Raises Denied."""
     known = exchange.agent.local.checks.get(id_)
     if known is not None and known.service_name:
@@ -402,7 +403,7 @@ async def _set_node_maintenance(exchange: Exchange) -> Response:
     )
 
 
-async def _set_maintenance(exchange: Exchange, check: Probe, enable: bool) -> Response:
+async def _set_maintenance(exchange: Exchange, check: CheckSpec, enable: bool) -> Response:
     if not enable:
         await exchange.agent.local.remove_check(check.id)
     elif check.id not in exchange.agent.local.checks:  # otherwise the first reason stays
@@ -457,7 +458,7 @@ async def _list_checks(exchange: Exchange) -> Response:
     return exchange.json(seen, *exchange.filtered_header(len(left) - len(seen)))
 
 
-def _can_read_check(authority: Authority, check: Mapping[str, Any]) -> bool:
+def _can_read_check(authority: Authorizer, check: Mapping[str, Any]) -> bool:
     if check["ServiceName"]:
         return authority.may(READ, "service", check["ServiceName"])
     return authority.may(READ, "node", check["Node"])

@@ -29,7 +29,7 @@ from splitbrain.impl.http import body
 from splitbrain.impl.http.exchange import Exchange, Route, query_headers
 from splitbrain.impl.http.parameters import parse_key
 from splitbrain.impl.http.response import HttpError, Response
-from splitbrain.impl.requests import Order, RequestFailed, Standing
+from splitbrain.impl.requests import LeaderRequest, RequestFailed, ServerContext
 from splitbrain.impl.state import Command, Query, Schema, Store, Unsigned
 
 SECOND_NS = 1_000_000_000
@@ -65,7 +65,7 @@ class Session(msgspec.Struct, frozen=True, array_like=True):
     modify_index: int = 0
 
 
-class Delayed(msgspec.Struct, frozen=True, array_like=True):
+class LockDelay(msgspec.Struct, frozen=True, array_like=True):
     """A key under a lock delay, during which it cannot be locked."""
 
     key: str
@@ -75,16 +75,16 @@ class Delayed(msgspec.Struct, frozen=True, array_like=True):
 
 
 SESSIONS = Schema("sessions", Session, attrgetter("id"))
-OF_NODES = Schema("sessions-of-nodes", catalog.Named, attrgetter("key"), watched=False)
+OF_NODES = Schema("sessions-of-nodes", catalog.IndexRow, attrgetter("key"), watched=False)
 """The index of session ids by node."""
-DELAYED = Schema("lock-delays", Delayed, attrgetter("key"), watched=False)
+DELAYED = Schema("lock-delays", LockDelay, attrgetter("key"), watched=False)
 
 INVALIDATED_HOOKS: list[Callable[[Store, int, Session], list[str]]] = []
 """Hooks that get each invalidated session, within the same log entry. They return the keys that it held."""
 
 
 def sessions_of_node(store: Store, node: str) -> list[Session]:
-    ids = (row.name for row in store[OF_NODES].under(f"{node.lower()}\0"))
+    ids = (row.name for row in store[OF_NODES].rows_under(f"{node.lower()}\0"))
     return [one for id_ in ids if (one := store[SESSIONS].get(id_)) is not None]
 
 
@@ -95,7 +95,7 @@ def invalidate(store: Store, index: int, session: Session) -> None:
         for key in follow(store, index, session):
             if session.lock_delay_ns:
                 delay_ns = min(session.lock_delay_ns, LOCK_DELAY_NS_MAX)
-                store[DELAYED].put(index, Delayed(key, delay_ns, index))
+                store[DELAYED].put(index, LockDelay(key, delay_ns, index))
 
 
 def _invalidate_for_check(store: Store, index: int, node: str, check: str) -> None:
@@ -129,7 +129,7 @@ class Create(Command[str], frozen=True, tag="create-session"):
             if check.status == catalog.CRITICAL:
                 return f"Check '{id_}' is in {check.status} state"
         store[SESSIONS].put(index, msgspec.structs.replace(session, create_index=index, modify_index=index))
-        store[OF_NODES].put(index, catalog.Named(f"{session.node.lower()}\0{session.id}", session.id))
+        store[OF_NODES].put(index, catalog.IndexRow(f"{session.node.lower()}\0{session.id}", session.id))
         return ""
 
 
@@ -145,10 +145,10 @@ class Destroy(Command[bool], frozen=True, tag="destroy-session"):
         return True
 
 
-class Allow(Command[bool], frozen=True, tag="allow-locks"):
+class EndLockDelays(Command[bool], frozen=True, tag="allow-locks"):
     """A command that ends the given lock delays. Always returns True."""
 
-    delays: tuple[Delayed, ...]
+    delays: tuple[LockDelay, ...]
 
     def apply(self, store: Store, index: int) -> bool:
         for delay in self.delays:
@@ -157,19 +157,19 @@ class Allow(Command[bool], frozen=True, tag="allow-locks"):
         return True
 
 
-class Renew(Order[Session | None], frozen=True, tag="Session.Renew"):
+class Renew(LeaderRequest[Session | None], frozen=True, tag="Session.Renew"):
     """A request to restart a session's TTL. Returns the session, or None if it has ended."""
 
     id: str
 
-    async def answer(self, server: Standing) -> Session | None:
+    async def answer(self, server: ServerContext) -> Session | None:
         driver = server.driver
         if not driver.has_lease():  # this leader may be deposed, or may not have caught up yet
             await driver.read_barrier()
         session = driver.machine.store[SESSIONS].get(self.id)
-        if session is None or driver.signs.get(self.id) == ENDING:
+        if session is None or driver.session_renewals.get(self.id) == ENDING:
             return None
-        driver.signs[self.id] = server.now_ns()
+        driver.session_renewals[self.id] = server.now_ns()
         for callback in driver.observers.renewal:
             callback(self.id)
         return session
@@ -189,7 +189,7 @@ class List(Query[list[Session]], frozen=True, tag="Session.List"):
 
     def answer(self, store: Store) -> tuple[int, list[Session]]:
         wanted = self.node.lower()
-        found = [one for one in store[SESSIONS].under("") if wanted in ("", one.node.lower())]
+        found = [one for one in store[SESSIONS].rows_under("") if wanted in ("", one.node.lower())]
         return store[SESSIONS].index, found
 
 
@@ -198,7 +198,7 @@ class List(Query[list[Session]], frozen=True, tag="Session.List"):
 
 async def expire_sessions(leader: Leader) -> None:
     """Keep destroying the sessions whose TTL has expired."""
-    signs = leader.signs
+    signs = leader.session_renewals
     signs.clear()
     try:
         while True:
@@ -219,13 +219,13 @@ async def expire_sessions(leader: Leader) -> None:
 
 async def expire_lock_delays(leader: Leader) -> None:
     """Keep removing the lock delays that have elapsed."""
-    began_ns: dict[Delayed, int] = {}
+    began_ns: dict[LockDelay, int] = {}
     while True:
         now_ns = leader.clock.monotonic_ns()
         began_ns = {delay: began_ns.get(delay, now_ns) for delay in leader.store[DELAYED]}
         over = tuple(delay for delay, at_ns in began_ns.items() if now_ns - at_ns >= delay.delay_ns)
         if over:
-            await leader.apply(Allow(over))
+            await leader.apply(EndLockDelays(over))
         await leader.clock.sleep(POLL_NS)
 
 
@@ -359,7 +359,7 @@ def _id_in_path(exchange: Exchange) -> str:
 FEATURE = Feature(
     tables=(SESSIONS, OF_NODES, DELAYED),
     queries=(Get, List, Renew),
-    commands=(Create, Destroy, Allow),
+    commands=(Create, Destroy, EndLockDelays),
     routes={
         "/v1/session/create": Route(("PUT",), _create),
         "/v1/session/destroy/": Route(("PUT",), _destroy),

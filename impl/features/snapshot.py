@@ -39,7 +39,7 @@ from splitbrain.impl.features.integrity import find_inconsistency
 from splitbrain.impl.formats.snapshot_archive import BrokenArchive, Meta, pack, unpack
 from splitbrain.impl.http.exchange import Exchange, Route, query_headers
 from splitbrain.impl.http.response import Response
-from splitbrain.impl.requests import Inquiry, Order, Reply, RequestFailed, Standing
+from splitbrain.impl.requests import LeaderRequest, Reply, RequestFailed, ServerContext, ServerRequest
 from splitbrain.impl.state import Command, GarbledSnapshot, LongCommand, Schema, Store
 from splitbrain.impl.state.machine import read_snapshot
 
@@ -78,48 +78,48 @@ PARTS = Schema("snapshot-parts", Part, lambda part: f"{part.restore}/{part.numbe
 # --- Saving a snapshot
 
 
-class Taken(msgspec.Struct, frozen=True):
+class SavedSnapshot(msgspec.Struct, frozen=True):
     archive: bytes
     index: int
     last_contact_ms: int
 
 
-async def _take_snapshot(server: Standing) -> Taken:
+async def _take_snapshot(server: ServerContext) -> SavedSnapshot:
     driver, core = server.driver, server.core
     view = driver.machine.view().without(PARTS)
     index = view.last_applied
     servers = tuple((one.id, one.address) for one in core.configuration.servers)
     meta = Meta(index, core.term_at(index), server.wall_ns(), servers)
     contact_ms = (driver.leader_contact_age_ns() or 0) // 1_000_000
-    return Taken(await pack(meta, view.pieces()), index, contact_ms)
+    return SavedSnapshot(await pack(meta, view.encode_chunks()), index, contact_ms)
 
 
-class Take(Order[Taken], frozen=True, tag="Snapshot.Save"):
+class Take(LeaderRequest[SavedSnapshot], frozen=True, tag="Snapshot.Save"):
     """A request for a consistent snapshot, which includes every write acknowledged before it."""
 
     answer_bytes_max: ClassVar[int] = TAKEN_BYTES_MAX
 
-    async def answer(self, server: Standing) -> Taken:
+    async def answer(self, server: ServerContext) -> SavedSnapshot:
         await server.driver.read_barrier()
         return await _take_snapshot(server)
 
 
-class TakeStale(Inquiry[Taken], frozen=True, tag="Snapshot.SaveStale"):
+class TakeStale(ServerRequest[SavedSnapshot], frozen=True, tag="Snapshot.SaveStale"):
     """A request for a possibly stale snapshot, which any server can handle without a leader."""
 
     answer_bytes_max: ClassVar[int] = TAKEN_BYTES_MAX
 
-    async def answer(self, server: Standing) -> Taken:
+    async def answer(self, server: ServerContext) -> SavedSnapshot:
         return await _take_snapshot(server)
 
 
 # --- Restoring a snapshot
 
 
-class Expect(Order[bool], frozen=True, tag="Snapshot.Expect"):
+class CheckRestore(LeaderRequest[bool], frozen=True, tag="Snapshot.Expect"):
     """A preflight request for a restore. It succeeds if there is a leader and the caller has permission."""
 
-    async def answer(self, server: Standing) -> bool:
+    async def answer(self, server: ServerContext) -> bool:
         return True
 
 
@@ -164,7 +164,7 @@ class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
     def prepare(self, store: Store, index: int) -> Iterator[None]:
         schemas = [table.schema for table in store.tables if table.schema is not PARTS]
         ready = _PreparedState(index, {schema.name: {} for schema in schemas}, {})
-        parts = store[PARTS].under(f"{self.restore}/")
+        parts = store[PARTS].rows_under(f"{self.restore}/")
         if len(parts) != self.parts:
             ready.failure = "it took too long, and its parts are gone: restore it again"
         else:
@@ -172,7 +172,7 @@ class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
                 yield from _decode_state(schemas, b"".join([part.data for part in parts]), ready)
             except GarbledSnapshot as error:  # the agent that verified it runs another version
                 ready.failure = f"the servers cannot read it: {error}"
-        pairs = store[kv.PAIRS].unsorted()
+        pairs = store[kv.PAIRS].iter_unsorted()
         while some := list(islice(pairs, ROWS_AT_ONCE)):
             yield
             ready.lock_indexes.update((pair.key, pair.lock_index) for pair in some if pair.lock_index)
@@ -190,13 +190,13 @@ class Restore(LongCommand[str], frozen=True, tag="restore-snapshot"):
         here = cluster.get_cluster(store)
         for table in store.tables:
             if table.schema is not PARTS:
-                store.outdated.append(table.exchange(ready.tables[table.schema.name], index))
+                store.outdated.append(table.replace_all(ready.tables[table.schema.name], index))
         there = cluster.get_cluster(store)
         store[cluster.CLUSTER].put(index, msgspec.structs.replace(there, id=here.id))
         # Queries for nodes and services that the restore removed need a new index too.
         store[VERSIONS].put(index, Version(GONE, index))
         _preserve_lock_safety(store, index, held, ready.lock_indexes)
-        store.replaced()
+        store.mark_replaced()
         return ""
 
 
@@ -243,7 +243,7 @@ def _preserve_lock_safety(
         pair = store[kv.PAIRS].get(lock.key)
         if pair is None or pair.session != lock.session:
             delay_ns = min(delay_ns, sessions.LOCK_DELAY_NS_MAX)
-            store[sessions.DELAYED].put(index, sessions.Delayed(lock.key, delay_ns, index))
+            store[sessions.DELAYED].put(index, sessions.LockDelay(lock.key, delay_ns, index))
     for key, lock_index in lock_indexes.items():
         pair = store[kv.PAIRS].get(key)
         if pair is not None and pair.lock_index < lock_index:
@@ -277,7 +277,7 @@ async def _save(exchange: Exchange) -> Response:
 
 async def _restore(exchange: Exchange) -> Response:
     # Check first, because a small archive may unpack to a huge state.
-    await exchange.request(Expect(), at_once=True)
+    await exchange.request(CheckRestore(), at_once=True)
     agent = exchange.agent
     await restore(await exchange.body(ARCHIVE_BYTES_MAX), agent.tables, agent.new_id(), exchange.apply)
     return Response(200)
@@ -315,7 +315,7 @@ async def _handle(exchange: Exchange) -> Response:
 
 FEATURE = Feature(
     tables=(PARTS,),
-    queries=(Take, TakeStale, Expect),
+    queries=(Take, TakeStale, CheckRestore),
     commands=(Stage, Discard, Restore),
     routes={"/v1/snapshot": Route(("GET", "PUT"), _handle)},
     duties=(discard_abandoned_parts,),

@@ -9,22 +9,22 @@ from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.http.exchange import Exchange, Route
 from splitbrain.impl.http.response import Response
 from splitbrain.impl.net.addresses import host_port
-from splitbrain.impl.requests import Inquiry, Standing
+from splitbrain.impl.requests import ServerContext, ServerRequest
 
 
-class Leader(Inquiry[str], frozen=True, tag="Status.Leader"):
+class Leader(ServerRequest[str], frozen=True, tag="Status.Leader"):
     """A request for the leader's server address as "ip:port". The result is "" if no leader is known."""
 
-    async def answer(self, server: Standing) -> str:
+    async def answer(self, server: ServerContext) -> str:
         leader = server.core.leader
         address = None if leader is None else server.address_of(leader)
         return "" if address is None else host_port(*address)
 
 
-class Peers(Inquiry[list[str]], frozen=True, tag="Status.Peers"):
+class Peers(ServerRequest[list[str]], frozen=True, tag="Status.Peers"):
     """A request for the server addresses of the Raft peers."""
 
-    async def answer(self, server: Standing) -> list[str]:
+    async def answer(self, server: ServerContext) -> list[str]:
         return [peer.address for peer in server.core.configuration.servers]
 
 

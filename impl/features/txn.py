@@ -77,7 +77,7 @@ class Operation(msgspec.Struct, frozen=True, omit_defaults=True):
 Operations = Annotated[tuple[Operation, ...], msgspec.Meta(max_length=OPERATIONS_MAX)]
 
 
-class Failed(msgspec.Struct, frozen=True):
+class OperationError(msgspec.Struct, frozen=True):
     """An operation that failed."""
 
     operation: int
@@ -86,7 +86,7 @@ class Failed(msgspec.Struct, frozen=True):
     """Consul's error message."""
 
 
-class Found(msgspec.Struct, frozen=True, omit_defaults=True):
+class CatalogResult(msgspec.Struct, frozen=True, omit_defaults=True):
     """A catalog row in a transaction's results."""
 
     after: int
@@ -101,8 +101,8 @@ class Outcome(msgspec.Struct, frozen=True, omit_defaults=True):
     empty."""
 
     pairs: tuple[kv.Pair, ...] = ()
-    failures: tuple[Failed, ...] = ()
-    rows: tuple[Found, ...] = ()
+    failures: tuple[OperationError, ...] = ()
+    rows: tuple[CatalogResult, ...] = ()
 
 
 class Transaction(Command[Outcome], frozen=True, tag="txn"):
@@ -110,7 +110,7 @@ class Transaction(Command[Outcome], frozen=True, tag="txn"):
 
     operations: Operations
 
-    def objection(self) -> str:
+    def validation_error(self) -> str:
         rows = [row for one in self.operations for row in (one.service, one.check) if row is not None]
         return catalog.TOO_DEEP if any(map(catalog.is_too_deep, rows)) else ""
 
@@ -146,8 +146,8 @@ def is_read_only(operations: Sequence[Operation]) -> bool:
 def run(store: Store, index: int, operations: Sequence[Operation]) -> Outcome:
     """Run all operations and collect their results or failures. The caller must roll back after a failure."""
     pairs: list[kv.Pair] = []
-    failures: list[Failed] = []
-    rows: list[Found] = []
+    failures: list[OperationError] = []
+    rows: list[CatalogResult] = []
     for number, operation in enumerate(operations):
         try:
             if operation.node or operation.service or operation.check:
@@ -155,7 +155,7 @@ def run(store: Store, index: int, operations: Sequence[Operation]) -> Outcome:
             else:
                 pairs += _run_kv_operation(store, index, operation)
         except (_OperationFailed, catalog.InvalidChange) as failure:
-            failures.append(Failed(number, str(failure)))
+            failures.append(OperationError(number, str(failure)))
     return Outcome((), tuple(failures)) if failures else Outcome(tuple(pairs), (), tuple(rows))
 
 
@@ -272,7 +272,9 @@ _ROWS = {
 }
 
 
-def _run_catalog_operation(store: Store, index: int, operation: Operation, after: int) -> Sequence[Found]:
+def _run_catalog_operation(
+    store: Store, index: int, operation: Operation, after: int
+) -> Sequence[CatalogResult]:
     """Run one operation on a node, service or check, and return its results. Raises _OperationFailed or
     Impossible."""
     given = {"node": operation.node, "service": operation.service, "check": operation.check}
@@ -295,7 +297,7 @@ def _run_catalog_operation(store: Store, index: int, operation: Operation, after
     if verb in ("set", "cas"):
         rows.put(store, index, wanted)
         there = rows.get(store, wanted)
-    return (Found(after, **{kind: there}),)
+    return (CatalogResult(after, **{kind: there}),)
 
 
 def _without_value(pair: kv.Pair | None) -> Sequence[kv.Pair]:
@@ -409,7 +411,9 @@ async def _read_body(exchange: Exchange) -> bytes:
         raise HttpError(413, f"Request body too large, max size: {size_max} bytes") from None
 
 
-def _parse_operations(exchange: Exchange, given: bytes) -> tuple[tuple[Operation, ...], tuple[Failed, ...]]:
+def _parse_operations(
+    exchange: Exchange, given: bytes
+) -> tuple[tuple[Operation, ...], tuple[OperationError, ...]]:
     """Parse a request body into operations, and the failures of those that are invalid. Raises HttpError."""
     items = _decode_items(given)
     if len(items) > OPERATIONS_MAX:
@@ -421,7 +425,7 @@ def _parse_operations(exchange: Exchange, given: bytes) -> tuple[tuple[Operation
             if item.kv is not None:
                 operations.append(_parse_kv_operation(item.kv, exchange.agent.config.kv_max_value_size))
                 if not item.kv.key and item.kv.verb not in WITHOUT_KEY:
-                    failures.append(Failed(len(operations) - 1, "Must provide key"))
+                    failures.append(OperationError(len(operations) - 1, "Must provide key"))
             elif item.node is not None:
                 operations.append(Operation(item.node.verb, "", node=item.node.to_row()))
             elif item.service is not None:
@@ -429,7 +433,7 @@ def _parse_operations(exchange: Exchange, given: bytes) -> tuple[tuple[Operation
             elif item.check is not None:
                 operations.append(Operation(item.check.verb, "", check=item.check.to_row()))
         except catalog.InvalidChange as error:
-            failures.append(Failed(len(operations), str(error)))
+            failures.append(OperationError(len(operations), str(error)))
             operations.append(Operation("", ""))  # a placeholder keeps the numbering
     return tuple(operations), tuple(failures)
 
@@ -469,7 +473,7 @@ def _outcome_response(
     return exchange.json({"Results": None, "Errors": errors, **about})._replace(status=409)
 
 
-def _row_json(exchange: Exchange, found: Found) -> dict[str, Any]:
+def _row_json(exchange: Exchange, found: CatalogResult) -> dict[str, Any]:
     if found.node is not None:
         return {"Node": catalog.node_json(exchange, found.node)}
     if found.service is not None:

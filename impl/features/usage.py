@@ -14,7 +14,7 @@ from splitbrain.impl.features.catalog.rows import ALL_SERVICES, SERVICES, get_ve
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.http.exchange import Exchange, Route, query_headers
 from splitbrain.impl.http.response import Response
-from splitbrain.impl.requests import Inquiry, Options, RequestFailed, Standing
+from splitbrain.impl.requests import Options, RequestFailed, ServerContext, ServerRequest
 from splitbrain.impl.state import Query, Store
 
 NATIVE = "connect-native"
@@ -36,7 +36,7 @@ class Usage(msgspec.Struct, frozen=True, rename="pascal"):
 class Count(Query[Usage], frozen=True, tag="Operator.Usage"):
     def answer(self, store: Store) -> tuple[int, Usage]:
         index = get_version(store, ALL_SERVICES)
-        return index, store.remembered.get("usage", index, lambda: count_usage(store))
+        return index, store.result_cache.get("usage", index, lambda: count_usage(store))
 
 
 def count_usage(store: Store) -> Usage:
@@ -52,13 +52,13 @@ def count_usage(store: Store) -> Usage:
     return Usage(len(names), len(store[SERVICES]), mesh, ordinary)
 
 
-class CountAll(Inquiry[dict[str, Usage]], frozen=True, tag="Operator.GlobalUsage"):
+class CountAll(ServerRequest[dict[str, Usage]], frozen=True, tag="Operator.GlobalUsage"):
     """A request for the usage of every other datacenter. Those that do not respond are left out."""
 
     options: Options = Options()
     """The caller's options, with the token that each datacenter authorizes separately."""
 
-    async def answer(self, server: Standing) -> dict[str, Usage]:
+    async def answer(self, server: ServerContext) -> dict[str, Usage]:
         found = {}
         for datacenter in server.datacenters():
             try:

@@ -4,8 +4,8 @@
     retry_join = ["10.0.0.1"]         #  "retry_join": ["10.0.0.1"],
     service "web" { port = 80 }       #  "service": Blocks([{"web": Blocks([{"port": 80}])}])}
 
-A key may be repeated, so its objects are always returned as a `Blocks` list. `plain` unwraps single objects,
-for callers that know which keys can repeat.
+A key may be repeated, so its objects are always returned as a `Blocks` list. `unwrap_blocks` unwraps single
+objects, for callers that know which keys can repeat.
 
 Rules
 -----
@@ -50,12 +50,12 @@ def parse(text: str) -> dict[str, Any]:
     return _Parser(text).parse_document()
 
 
-def plain(value: Any) -> Any:
+def unwrap_blocks(value: Any) -> Any:
     """Return `value` with each `Blocks` replaced by its only object, or by a list if it has several."""
     if isinstance(value, dict):
-        return {key: plain(one) for key, one in value.items()}
+        return {key: unwrap_blocks(one) for key, one in value.items()}
     if isinstance(value, list):
-        values = [plain(one) for one in value]
+        values = [unwrap_blocks(one) for one in value]
         return values[0] if isinstance(value, Blocks) and len(values) == 1 else values
     return value
 

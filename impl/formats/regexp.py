@@ -21,13 +21,13 @@ def _compile(expression: str) -> Any:
         raise ValueError(why.decode() if isinstance(why, bytes) else str(why)) from None
 
 
-def pattern(expression: str) -> Callable[[str], bool]:
+def make_matcher(expression: str) -> Callable[[str], bool]:
     """Return a predicate that tests whether `expression` matches anywhere in a text. Raises ValueError."""
     compiled = _compile(expression)
     return lambda text: compiled.search(text) is not None
 
 
-def groups(expression: str, text: str) -> tuple[str, ...]:
+def search_groups(expression: str, text: str) -> tuple[str, ...]:
     """Return the first match in `text` followed by its groups, or () if there is none. Raises ValueError."""
     found = _compile(expression).search(text)
     return () if found is None else (found[0], *(part or "" for part in found.groups()))

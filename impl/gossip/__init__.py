@@ -6,11 +6,11 @@ The caller, called the shell, owns the sockets and the clock, and drives one `Go
     gossip.join([("10.0.0.1", 8301)], now_ns)
 
     gossip.tick(now_ns)                                 the clock reached gossip.deadline_ns
-    gossip.datagram(data, source, now_ns)               a UDP datagram arrived
+    gossip.on_datagram(data, source, now_ns)            a UDP datagram arrived
     message = StreamReader().feed(data)                 feed TCP data until a message is complete, then:
-    gossip.stream_request(message, source, now_ns)      a peer's request arrived; returns the response
-    gossip.stream_reply(token, message, now_ns)         the response to OpenStream(token) arrived
-    gossip.stream_failed(token, reason, now_ns)         OpenStream(token) got no response
+    gossip.on_stream_request(message, source, now_ns)   a peer's request arrived; returns the response
+    gossip.on_stream_reply(token, message, now_ns)      the response to OpenStream(token) arrived
+    gossip.on_stream_failed(token, reason, now_ns)      OpenStream(token) got no response
 
     for effect in gossip.take(): ...                    after any of these; updates gossip.deadline_ns
 
@@ -28,19 +28,19 @@ from .config import LAN, LOCAL, WAN, Config
 from .coordinates import Coordinate
 from .effects import (
     Address,
-    Answers,
     Change,
     Effect,
     JoinFinished,
     LeaveFinished,
+    LogWarning,
     Member,
     MemberChanged,
     OpenStream,
     Query,
+    QueryResult,
     SendDatagram,
     Status,
     UserEvent,
-    Warned,
 )
 from .errors import InvalidName, Malformed, TooLarge
 from .serf import NAME_BYTES_MAX, Gossip
@@ -52,7 +52,6 @@ __all__ = [
     "NAME_BYTES_MAX",
     "WAN",
     "Address",
-    "Answers",
     "Change",
     "Config",
     "Coordinate",
@@ -61,15 +60,16 @@ __all__ = [
     "InvalidName",
     "JoinFinished",
     "LeaveFinished",
+    "LogWarning",
     "Malformed",
     "Member",
     "MemberChanged",
     "OpenStream",
     "Query",
+    "QueryResult",
     "SendDatagram",
     "Status",
     "StreamReader",
     "TooLarge",
     "UserEvent",
-    "Warned",
 ]

@@ -51,7 +51,7 @@ class Coordinate(msgspec.Struct, frozen=True, gc=False, rename="pascal"):
     def is_finite(self) -> bool:
         return isfinite(sum(self.vector) + self.error + self.adjustment + self.height)
 
-    def fits(self, other: Coordinate) -> bool:
+    def is_compatible_with(self, other: Coordinate) -> bool:
         """Return whether both coordinates have the same number of dimensions."""
         return len(self.vector) == len(other.vector)
 
@@ -108,7 +108,7 @@ class Vivaldi:
         Raises ValueError if `other` or the round-trip time is invalid.
         """
         here, tuning = self.coordinate, self._tuning
-        if not here.fits(other):
+        if not here.is_compatible_with(other):
             raise ValueError(f"its coordinate has {len(other.vector)} dimensions, ours {len(here.vector)}")
         if not other.is_finite:
             raise ValueError("its coordinate is not finite")

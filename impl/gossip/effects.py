@@ -46,8 +46,8 @@ class SendDatagram(msgspec.Struct, frozen=True):
 class OpenStream(msgspec.Struct, frozen=True):
     """A request to connect to `to`, write `request`, read one reply with a `StreamReader`, and close.
 
-    The shell reports the outcome exactly once. It calls `Gossip.stream_reply` with the reply, or
-    `Gossip.stream_failed` after an error, an incomplete reply, or `timeout_ns` after taking this effect.
+    The shell reports the outcome exactly once. It calls `Gossip.on_stream_reply` with the reply, or
+    `Gossip.on_stream_failed` after an error, an incomplete reply, or `timeout_ns` after taking this effect.
     """
 
     token: int
@@ -87,7 +87,7 @@ class Query(msgspec.Struct, frozen=True):
     """How many other members should relay a copy of the response."""
 
 
-class Answers(msgspec.Struct, frozen=True):
+class QueryResult(msgspec.Struct, frozen=True):
     """The responses to a `Gossip.ask` query, delivered when all members have responded or it times out."""
 
     question: int
@@ -108,7 +108,7 @@ class LeaveFinished(msgspec.Struct, frozen=True):
     """A notification that the leave has had time to propagate. The shell may close its sockets and stop."""
 
 
-class Warned(msgspec.Struct, frozen=True):
+class LogWarning(msgspec.Struct, frozen=True):
     """A warning for the operator's log, such as a malformed packet, a name conflict or a one-way link."""
 
     text: str
@@ -120,8 +120,8 @@ Effect = (
     | MemberChanged
     | UserEvent
     | Query
-    | Answers
+    | QueryResult
     | JoinFinished
     | LeaveFinished
-    | Warned
+    | LogWarning
 )

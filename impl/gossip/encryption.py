@@ -108,10 +108,10 @@ class Keyring:
 class EncryptedStreamReader:
     """A `StreamReader` for pools with encryption, which decrypts the stream's message before parsing it."""
 
-    def __init__(self, keyring: Callable[[], Keyring], *, demanded: bool) -> None:
-        """Create a reader. `keyring` returns the current keyring. With `demanded`, plaintext is refused."""
+    def __init__(self, keyring: Callable[[], Keyring], *, required: bool) -> None:
+        """Create a reader. `keyring` returns the current keyring. With `required`, plaintext is refused."""
         self._keyring = keyring
-        self._required = demanded
+        self._required = required
         self._data = bytearray()
         self._plain: StreamReader | None = None
 

@@ -70,7 +70,7 @@ def decode_report(payload: bytes) -> KeyReport:
     return KeyReport(fields.boolean("Result"), fields.text("Message"), names, fields.text("PrimaryKey"))
 
 
-def report(keyring: Keyring) -> KeyReport:
+def list_keys(keyring: Keyring) -> KeyReport:
     """Return the response to a list query, truncated to `KEYS_PER_RESPONSE_MAX` keys."""
     keys = [b64encode(key).decode() for key in keyring.keys]
     message = ""

@@ -106,7 +106,7 @@ class Memberlist(Swim):
 
     @property
     def open_streams(self) -> Collection[int]:
-        """The tokens of streams that await `stream_reply` or `stream_failed`."""
+        """The tokens of streams that await `on_stream_reply` or `on_stream_failed`."""
         return self._streams.keys()
 
     def take(self) -> list[Effect]:
@@ -121,7 +121,7 @@ class Memberlist(Swim):
         self._advance_clock(now_ns)
         self._timers.run(self._now)
 
-    def datagram(self, data: bytes, source: Address, now_ns: int) -> None:
+    def on_datagram(self, data: bytes, source: Address, now_ns: int) -> None:
         """Handle a received datagram. A malformed one is dropped with a warning."""
         self._advance_clock(now_ns)
         try:
@@ -132,7 +132,7 @@ class Memberlist(Swim):
         for message in messages:
             self._receive(message, source)
 
-    def stream_request(self, message: wire.StreamMessage, source: Address, now_ns: int) -> bytes:
+    def on_stream_request(self, message: wire.StreamMessage, source: Address, now_ns: int) -> bytes:
         """Handle the request on a stream that a peer opened, and return the response to send before
         closing."""
         self._advance_clock(now_ns)
@@ -157,13 +157,13 @@ class Memberlist(Swim):
             case _:
                 assert_never(message)
 
-    def stream_reply(self, token: int, message: wire.StreamMessage, now_ns: int) -> None:
+    def on_stream_reply(self, token: int, message: wire.StreamMessage, now_ns: int) -> None:
         """Handle the response on the stream of `OpenStream(token)`."""
         self._advance_clock(now_ns)
         stream = self._streams.pop(token)
         stream.done(stream.reply(message))
 
-    def stream_failed(self, token: int, reason: str, now_ns: int) -> None:
+    def on_stream_failed(self, token: int, reason: str, now_ns: int) -> None:
         """Record that the stream of `OpenStream(token)` ended without a response."""
         self._advance_clock(now_ns)
         self._streams.pop(token).done(reason or "no answer")
@@ -442,7 +442,7 @@ class Memberlist(Swim):
 
     def _send_parts(self, to: Address, parts: list[bytes], node: Node | None) -> None:
         checksum = node is not None and node.versions[1] >= _PROTOCOL_CHECKSUM
-        self._effects.append(SendDatagram(to, wire.packet(parts, checksum)))
+        self._effects.append(SendDatagram(to, wire.encode_packet(parts, checksum)))
 
     def _take_broadcasts(self, bytes_free: int, count_max: int) -> list[bytes]:
         if not self._has_broadcasts():

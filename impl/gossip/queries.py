@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 import msgpack
 
-from splitbrain.impl.formats.regexp import pattern
+from splitbrain.impl.formats.regexp import make_matcher
 
 from . import wire
 from .effects import Address, Query
@@ -143,7 +143,7 @@ def _passes_filter(encoded: bytes, name: str, tags: Mapping[str, str]) -> bool:
     if encoded[0] == _ONLY_TAG and isinstance(body, dict):
         fields = Fields("filter", body)
         try:
-            return pattern(fields.text("Expr"))(tags.get(fields.text("Tag"), ""))
+            return make_matcher(fields.text("Expr"))(tags.get(fields.text("Tag"), ""))
         except ValueError as error:
             raise Malformed(f"the filter of a query: {error}") from None
     raise Malformed(f"invalid query filter of type {encoded[0]}")

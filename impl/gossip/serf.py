@@ -36,13 +36,13 @@ from .coordinates import Coordinate, CoordinateCache
 from .copy_on_write import CopyOnWriteDict
 from .effects import (
     Address,
-    Answers,
     Change,
     JoinFinished,
     LeaveFinished,
     Member,
     MemberChanged,
     Query,
+    QueryResult,
     Status,
     UserEvent,
 )
@@ -136,7 +136,7 @@ class Gossip(Memberlist):
     ) -> None:
         if not name or len(name.encode()) > NAME_BYTES_MAX or not name.isprintable():
             raise InvalidName(f"node name {name!r} must be 1 to {NAME_BYTES_MAX} printable bytes")
-        self.objections: Callable[[Mapping[str, Mapping[str, str]]], Mapping[str, str]] = (
+        self.reject_members: Callable[[Mapping[str, Mapping[str, str]]], Mapping[str, str]] = (
             lambda changed_tags: {}
         )
         """A callback that vets new and changed members. It maps {name: tags} to {rejected name: reason}."""
@@ -171,7 +171,7 @@ class Gossip(Memberlist):
                     changed_tags[name] = serf_messages.decode_tags(meta)
                 except Malformed:
                     changed_tags[name] = {}
-        return self.objections(changed_tags) if changed_tags else {}
+        return self.reject_members(changed_tags) if changed_tags else {}
 
     def members(self) -> list[Member]:
         """Return all known members, including this agent, sorted by name."""
@@ -263,7 +263,7 @@ class Gossip(Memberlist):
     def ask(self, name: str, payload: bytes, relay_factor: int, now_ns: int) -> int:
         """Send a query to all members, including this agent, and return its id.
 
-        An `Answers` effect with that id follows. Raises `TooLarge`.
+        An `QueryResult` effect with that id follows. Raises `TooLarge`.
         """
         self._advance_clock(now_ns)
         id_ = self._random.getrandbits(31)
@@ -593,7 +593,7 @@ class Gossip(Memberlist):
 
     def _close_query(self, id_: int) -> None:
         question = self._open_queries.pop(id_)
-        self._effects.append(Answers(id_, question.payloads, question.asked))
+        self._effects.append(QueryResult(id_, question.payloads, question.asked))
 
     def _on_user_message(self, payload: bytes) -> None:
         try:

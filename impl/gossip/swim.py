@@ -33,7 +33,7 @@ from msgspec.structs import replace
 from . import formulas, wire
 from .broadcasts import TransmitQueue
 from .config import Config
-from .effects import Address, Effect, Warned
+from .effects import Address, Effect, LogWarning
 from .suspicion import Suspicion
 from .table import Node, Table
 from .timers import Timer, Timers
@@ -306,7 +306,7 @@ class Swim:
         self._broadcasts.add(wire.encode(update), update.node, on_done)
 
     def _warn(self, text: str) -> None:
-        self._effects.append(Warned(text))
+        self._effects.append(LogWarning(text))
 
     # --- push/pull
 

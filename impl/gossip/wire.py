@@ -232,7 +232,7 @@ def pack(value: object) -> bytes:
     return packed
 
 
-def packet(parts: Sequence[bytes], checksum: bool) -> bytes:
+def encode_packet(parts: Sequence[bytes], checksum: bool) -> bytes:
     """Combine encoded messages into one datagram. `checksum` needs a receiver of protocol version 5 or newer.
 
     There must be 1 to 255 parts of less than 65,536 bytes each.

@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any, Protocol, TypeVar
 
-from splitbrain.impl.acl.authority import Authority
+from splitbrain.impl.acl.authority import Authorizer
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.gossip import Coordinate, Member
-from splitbrain.impl.records import Check, Event, Probe, Service
+from splitbrain.impl.records import Check, CheckSpec, Event, Service
 from splitbrain.impl.requests import Options, Reply, Request
 from splitbrain.impl.state import Schema
 from splitbrain.impl.telemetry.samples import Samples
@@ -37,12 +37,12 @@ class LocalState(Protocol):
     next_change: asyncio.Event
 
     async def register(
-        self, service: Service, probes: Iterable[Probe], token: str = "", *, alone: bool = False
+        self, service: Service, probes: Iterable[CheckSpec], token: str = "", *, alone: bool = False
     ) -> None: ...
 
     async def deregister(self, id_: str) -> bool: ...
 
-    async def add_check(self, probe: Probe, token: str = "") -> None: ...
+    async def add_check(self, probe: CheckSpec, token: str = "") -> None: ...
 
     async def remove_check(self, id_: str) -> bool: ...
 
@@ -80,7 +80,7 @@ class Agent(Protocol):
         """The tables of all features."""
         ...
 
-    async def authority(self, token: str) -> Authority:
+    async def authority(self, token: str) -> Authorizer:
         """Return the permissions of an ACL token. Raises RequestFailed."""
         ...
 

@@ -14,12 +14,12 @@ from urllib.parse import parse_qs
 
 import msgspec
 
-from splitbrain.impl.acl.authority import Authority
+from splitbrain.impl.acl.authority import Authorizer
 from splitbrain.impl.http.backend import Agent
 from splitbrain.impl.http.filter import compile_expression
 from splitbrain.impl.http.parameters import Parameters, parse_options, parse_parameters
 from splitbrain.impl.http.response import JSON, ClientGone, Header, HttpError, Response
-from splitbrain.impl.requests import Inquiry, Options, Order, Reply
+from splitbrain.impl.requests import LeaderRequest, Options, Reply, ServerRequest
 from splitbrain.impl.state import Command, Query
 
 Result = TypeVar("Result")
@@ -89,7 +89,7 @@ class Exchange(NamedTuple):
         token = self.token
         return msgspec.structs.replace(options, token=token) if token else options
 
-    async def authority(self) -> Authority:
+    async def authority(self) -> Authorizer:
         """Return the permissions of the request's token. Raises RequestFailed."""
         return await self.agent.authority(self.token)
 
@@ -106,7 +106,7 @@ class Exchange(NamedTuple):
     # --- Requests to the cluster
 
     async def request(
-        self, request: Query[Result] | Inquiry[Result] | Order[Result], *, at_once: bool = False
+        self, request: Query[Result] | ServerRequest[Result] | LeaderRequest[Result], *, at_once: bool = False
     ) -> Reply[Result]:
         """Send a request to the cluster with this HTTP request's options, and return the reply.
 

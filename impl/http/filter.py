@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any
 
-from splitbrain.impl.formats.regexp import pattern
+from splitbrain.impl.formats.regexp import make_matcher
 from splitbrain.impl.http.response import HttpError
 
 Predicate = Callable[[Mapping[str, Any]], bool]
@@ -116,7 +116,7 @@ class _Parser:
         if self._accept("matches"):
             expression = self._parse_value()
             try:
-                search = pattern(expression)
+                search = make_matcher(expression)
             except ValueError as error:
                 raise self._syntax_error(str(error)) from None
             return _make_comparison(path, lambda value, _: search(_to_text(value)), "", negated)

@@ -19,7 +19,7 @@ from uvicorn.server import ServerState
 from splitbrain.impl.config import HttpConfig
 from splitbrain.impl.http.application import Application, RoutedAgent
 from splitbrain.impl.net.addresses import UNIX
-from splitbrain.impl.net.connection_limit import Guests
+from splitbrain.impl.net.connection_limit import ConnectionLimiter
 from splitbrain.impl.ports import Listener, Ports
 from splitbrain.impl.tls.stream import Session, TlsProtocol
 
@@ -58,7 +58,7 @@ class _OrderedSet(dict[Any, None]):
 class _LimitedProtocol(HttpToolsProtocol):
     """uvicorn's protocol, with limits on header size, header time and connections per client."""
 
-    connection_limit: Guests
+    connection_limit: ConnectionLimiter
     _counted_address: str | None = None
     """The client's IP address, if the connection counts toward the limit per client."""
     _head_bytes = 0
@@ -83,7 +83,7 @@ class _LimitedProtocol(HttpToolsProtocol):
         super().connection_lost(exc)
         self._cancel_deadline()
         if self._counted_address is not None:
-            self.connection_limit.leave(self._counted_address)
+            self.connection_limit.release(self._counted_address)
 
     def data_received(self, data: bytes) -> None:
         if self.transport.is_closing():
@@ -207,7 +207,7 @@ async def serve(agent: RoutedAgent, ports: Ports) -> HttpServer:
     state.tasks = cast(Any, _OrderedSet())
     loop = asyncio.get_running_loop()
 
-    connection_limit = Guests(agent.config.http_max_conns_per_client)
+    connection_limit = ConnectionLimiter(agent.config.http_max_conns_per_client)
 
     def make_protocol() -> asyncio.Protocol:
         made = _LimitedProtocol(config, state, {}, loop)

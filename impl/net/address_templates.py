@@ -192,7 +192,7 @@ def _is_selected(one: Interface, selector: str, wanted: str) -> bool:
         case "name" | "address":
             is_single = one.address.network.num_addresses == 1
             text = one.name if selector == "name" else str(one.address.ip if is_single else one.address)
-            return regexp.pattern(wanted)(text)
+            return regexp.make_matcher(wanted)(text)
         case "flag" | "flags":
             return _has_flags(one, wanted)
         case "network":

@@ -17,7 +17,7 @@ from splitbrain.impl.net import address_templates
 UNIX = "unix://"
 
 
-def own(text: str) -> tuple[str, ...]:
+def parse_listen_addresses(text: str) -> tuple[str, ...]:
     """Expand a list of listen addresses, and return them normalized and without duplicates. Raises
     ValueError."""
     found = address_templates.expand(text).split()
@@ -37,7 +37,7 @@ def host_port(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def route_out(family: socket.AddressFamily = socket.AF_INET) -> str:
+def default_route_address(family: socket.AddressFamily = socket.AF_INET) -> str:
     """Return this machine's source address on the default route, or "" if there is no such route."""
     outside = "2001:db8::9" if family == socket.AF_INET6 else "203.0.113.1"  # RFC 3849, RFC 5737
     with socket.socket(family, socket.SOCK_DGRAM) as probe:

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import Counter
 
 
-class Guests:
+class ConnectionLimiter:
     """A counter of the open connections to one port, by client address."""
 
     def __init__(self, limit: int) -> None:
@@ -17,13 +17,13 @@ class Guests:
         self._connections: Counter[str] = Counter()
 
     def admit(self, address: str) -> bool:
-        """Count a new connection, or return False if it exceeds the limit. Call `leave` when it ends."""
+        """Count a new connection, or return False if it exceeds the limit. Call `release` when it ends."""
         if self._limit and self._connections[address] >= self._limit:
             return False
         self._connections[address] += 1
         return True
 
-    def leave(self, address: str) -> None:
+    def release(self, address: str) -> None:
         self._connections[address] -= 1
         if not self._connections[address]:
             del self._connections[address]

@@ -14,9 +14,9 @@ Rules
     while effects := raft.take():
         send(effects.send_now)
         persist(effects.hard_state, effects.snapshot, effects.entries); sync
-        raft.synced(effects.batch, now_ns)
+        raft.on_synced(effects.batch, now_ns)
         send(effects.send_after_sync)
-        apply(effects.snapshot, effects.apply); raft.applied(index)
+        apply(effects.snapshot, effects.apply); raft.on_applied(index)
         answer(effects.reads, effects.reads_failed)
     # wait until raft.deadline_ns, then tick
 

@@ -129,7 +129,7 @@ class Raft(Elections, Heartbeats, Reconfiguration):
         self._check_may_propose()
         return self._append(EntryKind.COMMAND, data)
 
-    def synced(self, batch: int, now_ns: int) -> None:
+    def on_synced(self, batch: int, now_ns: int) -> None:
         """Record that all effects up to and including `batch` are on disk.
 
         The caller need not report batches that have nothing to persist (`Effects.must_sync`).
@@ -145,7 +145,7 @@ class Raft(Elections, Heartbeats, Reconfiguration):
         elif self.role is CANDIDATE and self._is_hard_state_synced():
             self._count_vote(self.id, granted=True)
 
-    def applied(self, index: int) -> None:
+    def on_applied(self, index: int) -> None:
         """Record that the state machine has applied every entry up to `index`."""
         if index > self._applying_index:
             raise self._make_violation(

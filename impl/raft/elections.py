@@ -76,7 +76,7 @@ class Elections(Replication):
                 self._send_when_synced(
                     RequestVote(self.id, voter, self.term, log.last_index, log.last_term, transfer)
                 )
-        # The candidate's own vote counts once it is on disk: see `Raft.synced`.
+        # The candidate's own vote counts once it is on disk: see `Raft.on_synced`.
 
     def _on_vote_reply(self, message: VoteReply) -> None:
         if self.role is CANDIDATE and message.term == self.term:

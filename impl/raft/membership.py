@@ -41,7 +41,7 @@ ConfigurationChange = AddVoter | AddNonvoter | DemoteVoter | RemoveServer
 """A single-server change. Every quorum of the old configuration overlaps every quorum of the new one."""
 
 
-def changed(configuration: Configuration, change: ConfigurationChange) -> Configuration:
+def apply_change(configuration: Configuration, change: ConfigurationChange) -> Configuration:
     """Return the configuration that results from `change`.
 
     Raises ConfigurationChangeRefused if the server to demote or remove is unknown, or if no voter would
@@ -77,17 +77,17 @@ _ERAS_PER_RECOVERY = 2**12
 """The number of eras per recovery count. A hash of the recovered configuration selects one of them."""
 
 
-def first_term(of: Configuration, after: int) -> int:
+def first_term_of_era(of: Configuration, after: int) -> int:
     """Return the first term of the era that a recovery to the configuration `of` starts.
 
     `after` is the server's latest term. Servers get the same era only if they have the same configuration and
     have been through the same number of recoveries.
     """
     configuration_hash = zlib.crc32(encode_configuration(of)) % _ERAS_PER_RECOVERY
-    return ((recoveries(after) + 1) * _ERAS_PER_RECOVERY + configuration_hash) * ERA
+    return ((count_recoveries(after) + 1) * _ERAS_PER_RECOVERY + configuration_hash) * ERA
 
 
-def recoveries(term: int) -> int:
+def count_recoveries(term: int) -> int:
     """Return the number of manual recoveries that preceded `term`."""
     return term // ERA // _ERAS_PER_RECOVERY
 

@@ -8,7 +8,7 @@ applies at which index.
 from __future__ import annotations
 
 from splitbrain.impl.raft.errors import ConfigurationChangeRefused
-from splitbrain.impl.raft.membership import ConfigurationChange, changed, encode_configuration
+from splitbrain.impl.raft.membership import ConfigurationChange, apply_change, encode_configuration
 from splitbrain.impl.raft.messages import Configuration, Entry, EntryKind
 from splitbrain.impl.raft.replication import Replication
 
@@ -45,14 +45,14 @@ class Reconfiguration(Replication):
         self._now_ns = now_ns
         self._check_may_propose()
         self._check_may_change_configuration()
-        return self._append_configuration(changed(self.configuration, change))
+        return self._append_configuration(apply_change(self.configuration, change))
 
     @property
     def configuration_is_forced(self) -> bool:
         """Whether the current configuration comes from an operator's recovery and is not in the log yet."""
         return self._configurations.is_forced
 
-    def assert_configuration(self, now_ns: int) -> int:
+    def propose_current_configuration(self, now_ns: int) -> int:
         """Append the current configuration so that it is replicated, and return its index.
 
         Raises the same errors as `propose_configuration`.

@@ -125,7 +125,7 @@ class Config:
                 raise ValueError(f"need {name} >= 1, got {getattr(self, name)}")
 
     @classmethod
-    def multiplied(cls, raft_multiplier: int) -> Config:
+    def from_multiplier(cls, raft_multiplier: int) -> Config:
         """Return the defaults with the timeouts and the heartbeat interval scaled by `raft_multiplier`.
 
         As in Consul, the multiplier ranges from 1 (production) to 10.
@@ -146,8 +146,8 @@ class Effects:
 
     1. Send `send_now`.
     2. Persist `hard_state`, then `snapshot`, then `entries`, and sync once.
-    3. Call `Raft.synced(batch)`, and send `send_after_sync`.
-    4. Pass `snapshot`, then `apply`, to the state machine, and call `Raft.applied`. Committed entries are
+    3. Call `Raft.on_synced(batch)`, and send `send_after_sync`.
+    4. Pass `snapshot`, then `apply`, to the state machine, and call `Raft.on_applied`. Committed entries are
        already durable on a quorum, so this need not wait for step 2.
     5. Answer the `reads` whose index is applied, and fail `reads_failed`.
 

@@ -15,7 +15,7 @@ from random import Random
 from typing import TypeVar
 from uuid import UUID
 
-from splitbrain.impl.acl.authority import UNLIMITED, Authority
+from splitbrain.impl.acl.authority import UNLIMITED, Authorizer
 from splitbrain.impl.config import AgentConfig, parse_address
 from splitbrain.impl.features import COMMANDS, DUTIES, ROUTES, TABLES
 from splitbrain.impl.features.cluster import CLUSTER, get_cluster
@@ -37,7 +37,7 @@ from splitbrain.impl.server.joining import join_configured, resolve_addresses
 from splitbrain.impl.server.keyring import PoolKeys
 from splitbrain.impl.server.leadership import Leadership
 from splitbrain.impl.server.links import RaftLinks
-from splitbrain.impl.server.local import Local
+from splitbrain.impl.server.local import LocalState
 from splitbrain.impl.server.membership import Membership
 from splitbrain.impl.server.pool import Pool
 from splitbrain.impl.server.rate_limits import RateLimits
@@ -127,8 +127,8 @@ class Agent:
         if config.acl.enabled:
             self._guard = AclGuard(config, ports, self.tokens, self.request, BETWEEN_SERVERS)
             self._router.guard = self._guard
-        self._pool.gossip.objections = self._rejection_reasons
-        self.local = Local(config, ports, self.request, self.members, self.tokens)
+        self._pool.gossip.reject_members = self._rejection_reasons
+        self.local = LocalState(config, ports, self.request, self.members, self.tokens)
         self.events = EventBuffer(config.node_name, self.local)
         self.reload: Callable[[], Awaitable[Sequence[str]]] = _reload_nothing
         """Reload the configuration files, and return the changed keys that need a restart. If this raises
@@ -210,7 +210,7 @@ class Agent:
             log.warning("cut a torn tail off the log: %s", storage.cut)
         restored = replace(restored, recovery=await recover(ports.disk, restored))
         raft_config = replace(
-            RaftConfig.multiplied(config.raft_multiplier),
+            RaftConfig.from_multiplier(config.raft_multiplier),
             append_entries_max=config.raft_append_entries_max,
             append_in_flight_max=config.raft_append_in_flight_max,
             trailing_entries=config.raft_trailing_logs,
@@ -299,11 +299,11 @@ class Agent:
             self._driver.close()
         self._stopped.set()
 
-    async def hand_over(self) -> None:
+    async def hand_over_leadership(self) -> None:
         """Transfer leadership if this server is the leader, so that the cluster need not wait for an
         election."""
         if self._membership is not None:
-            await self._membership.hand_over()
+            await self._membership.hand_over_leadership()
 
     async def leave(self) -> None:
         """Leave the cluster gracefully and stop (Consul: server.go, Leave).
@@ -316,7 +316,7 @@ class Agent:
             return
         self._leaving = True
         log.info("leaving")
-        await self.hand_over()
+        await self.hand_over_leadership()
         await asyncio.gather(*(pool.leave() for pool in self._pools()))
         if self._membership is not None:
             await self._membership.await_removal()
@@ -341,7 +341,7 @@ class Agent:
         self.limits.admit(request, self._router.core.role)
         return await self._router.handle_rpc(request, options, forwarded)
 
-    async def authority(self, token: str) -> Authority:
+    async def authority(self, token: str) -> Authorizer:
         """Return the permissions of an ACL token. Raises RequestFailed."""
         return UNLIMITED if self._guard is None else await self._guard.authority(token)
 
@@ -466,7 +466,7 @@ class Agent:
             self._leadership.on_members_changed()
 
     def _on_user_event(self, event: UserEvent) -> None:
-        self.events.hear(event)
+        self.events.receive(event)
 
     async def _join_configured(self) -> None:
         config = self.config

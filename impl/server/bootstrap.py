@@ -25,12 +25,12 @@ from splitbrain.impl.features.server_tags import ServerInfo
 from splitbrain.impl.formats.versions import add_version
 from splitbrain.impl.ports import Address, Disk, Ports
 from splitbrain.impl.raft import Configuration, Server
-from splitbrain.impl.requests import Inquiry, RequestFailed, Standing
+from splitbrain.impl.requests import RequestFailed, ServerContext, ServerRequest
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.rpc import ConnectionLost, Unreachable
 
 FILE = "founding"
-"""The file in the data directory that stores the `Ledger`."""
+"""The file in the data directory that stores the `PaxosState`."""
 FORMAT_VERSION = 1
 
 TURN_NS = 200_000_000
@@ -59,7 +59,7 @@ class Accepted(msgspec.Struct, frozen=True):
     configuration: Configuration
 
 
-class Ledger(msgspec.Struct, frozen=True):
+class PaxosState(msgspec.Struct, frozen=True):
     """The Paxos state that a server persists."""
 
     promised: Ballot = Ballot()
@@ -76,33 +76,33 @@ class WrongServer(RequestFailed):
         super().__init__(f"this is not server {server}")
 
 
-class Word(msgspec.Struct, frozen=True):
+class PromiseResponse(msgspec.Struct, frozen=True):
     """The response to `Promise`: the acceptor's Paxos state."""
 
-    ledger: Ledger
+    ledger: PaxosState
     member: bool
     """Whether the server already belongs to a cluster."""
 
 
-class Promise(Inquiry[Word], frozen=True, tag="Founding.Promise"):
+class Promise(ServerRequest[PromiseResponse], frozen=True, tag="Founding.Promise"):
     """Paxos phase 1: a request to reject all lower ballots. The returned ledger shows if it was granted."""
 
     server: str
     """The id of the intended recipient, so that one server cannot be counted as two."""
     ballot: Ballot
 
-    async def answer(self, server: Standing) -> Word:
+    async def answer(self, server: ServerContext) -> PromiseResponse:
         return await _bootstrapper_of(server).require_id(self.server).promise(self.ballot)
 
 
-class Accept(Inquiry[bool], frozen=True, tag="Founding.Accept"):
+class Accept(ServerRequest[bool], frozen=True, tag="Founding.Accept"):
     """Paxos phase 2: a request to accept an initial configuration, unless a higher ballot was promised."""
 
     server: str
     ballot: Ballot
     configuration: Configuration
 
-    async def answer(self, server: Standing) -> bool:
+    async def answer(self, server: ServerContext) -> bool:
         return (
             await _bootstrapper_of(server)
             .require_id(self.server)
@@ -110,27 +110,28 @@ class Accept(Inquiry[bool], frozen=True, tag="Founding.Accept"):
         )
 
 
-class Begin(Inquiry[bool], frozen=True, tag="Founding.Begin"):
+class Decided(ServerRequest[bool], frozen=True, tag="Founding.Begin"):
     """The announcement of the decided initial configuration."""
 
     configuration: Configuration
 
-    async def answer(self, server: Standing) -> bool:
+    async def answer(self, server: ServerContext) -> bool:
         await _bootstrapper_of(server).begin(self.configuration)
         return True
 
 
-class BootstrapPeer(Standing, Protocol):
+class BootstrapPeer(ServerContext, Protocol):
     """A server that takes part in the bootstrap."""
 
     @property
     def bootstrapper(self) -> Bootstrapper: ...
 
-    async def call_server(self, address: Address, inquiry: Inquiry[Result]) -> Result: ...
+    async def call_server(self, address: Address, inquiry: ServerRequest[Result]) -> Result: ...
 
 
-def _bootstrapper_of(server: Standing) -> Bootstrapper:
-    return cast(BootstrapPeer, server).bootstrapper  # `Standing` leaves it out, because no feature may use it
+def _bootstrapper_of(server: ServerContext) -> Bootstrapper:
+    # `ServerContext` leaves the bootstrapper out, because no feature may use it.
+    return cast(BootstrapPeer, server).bootstrapper
 
 
 class Bootstrapper:
@@ -144,9 +145,9 @@ class Bootstrapper:
         self._write_lock = asyncio.Lock()
         self._round = 0
         """The highest round that an acceptor has reported."""
-        self._ledger = Ledger()
+        self._ledger = PaxosState()
         if FILE in disk.names():
-            self._ledger = msgspec.msgpack.decode(disk.read(FILE), type=Ledger)
+            self._ledger = msgspec.msgpack.decode(disk.read(FILE), type=PaxosState)
 
     @property
     def has_cluster(self) -> bool:
@@ -169,17 +170,17 @@ class Bootstrapper:
         if self._ledger.founded is not None:
             await self.begin(self._ledger.founded)
 
-    async def promise(self, ballot: Ballot) -> Word:
+    async def promise(self, ballot: Ballot) -> PromiseResponse:
         async with self._write_lock:
             if ballot > self._ledger.promised and self._is_within_step_limit(ballot):
                 await self._save_ledger(msgspec.structs.replace(self._ledger, promised=ballot))
-            return Word(self._ledger, self.has_cluster)
+            return PromiseResponse(self._ledger, self.has_cluster)
 
     async def accept(self, accepted: Accepted) -> bool:
         async with self._write_lock:
             if accepted.ballot < self._ledger.promised or not self._is_within_step_limit(accepted.ballot):
                 return False
-            await self._save_ledger(Ledger(accepted.ballot, accepted, self._ledger.founded))
+            await self._save_ledger(PaxosState(accepted.ballot, accepted, self._ledger.founded))
             return True
 
     def _is_within_step_limit(self, ballot: Ballot) -> bool:
@@ -202,7 +203,7 @@ class Bootstrapper:
             )
             self._driver.bootstrap(configuration)
 
-    async def _save_ledger(self, ledger: Ledger) -> None:
+    async def _save_ledger(self, ledger: PaxosState) -> None:
         await self._disk.replace(FILE, msgspec.msgpack.encode(add_version(ledger, FORMAT_VERSION)))
         self._ledger = ledger
 
@@ -242,14 +243,14 @@ class Bootstrapper:
             votes = await self._call_all(servers, lambda server: Accept(server, ballot, proposed), peer)
             if sum(votes.values()) < expect:
                 return False
-        begin = Begin(decided)
+        begin = Decided(decided)
         await self._call_all(servers, lambda _: begin, peer)
         return True
 
     async def _call_all(
         self,
         servers: Sequence[ServerInfo],
-        make_request: Callable[[str], Inquiry[Result]],
+        make_request: Callable[[str], ServerRequest[Result]],
         peer: BootstrapPeer,
     ) -> dict[str, Result]:
         """Send a request to each server, and return the responses by server id. Failed calls are left out."""
@@ -269,4 +270,4 @@ class Bootstrapper:
         return dict(answer for answer in answers if answer is not None)
 
 
-REQUESTS = (Promise, Accept, Begin)
+REQUESTS = (Promise, Accept, Decided)

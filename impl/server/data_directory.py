@@ -18,7 +18,7 @@ from splitbrain.impl.state import StateError
 
 FORMATS: dict[str, tuple[int, Callable[..., Any]]] = {
     bootstrap.FILE: (bootstrap.FORMAT_VERSION, msgspec.msgpack.decode),
-    recovery.KEPT: (recovery.FORMAT_VERSION, msgspec.msgpack.decode),
+    recovery.SAVED_FILE: (recovery.FORMAT_VERSION, msgspec.msgpack.decode),
     local.FILE: (local.FORMAT_VERSION, msgspec.msgpack.decode),
     agent_tokens.FILE: (agent_tokens.FORMAT_VERSION, msgspec.json.decode),
     **dict.fromkeys(keyring.FILES.values(), (keyring.FORMAT_VERSION, msgspec.json.decode)),

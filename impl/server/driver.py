@@ -45,7 +45,7 @@ from splitbrain.impl.raft import (
     Role,
     Snapshot,
 )
-from splitbrain.impl.records import Place
+from splitbrain.impl.records import NodeCoordinate
 from splitbrain.impl.state import StateMachine
 from splitbrain.impl.storage import Storage, StorageError
 from splitbrain.impl.telemetry.samples import Sample
@@ -146,10 +146,10 @@ class Driver:
         self.machine = machine
         self.counts = _Counters()
         self.observers = Observers()
-        self.signs: dict[str, int] = {}
+        self.session_renewals: dict[str, int] = {}
         """When each session with a TTL was last renewed, by id. Only the leader tracks this; it is not
         replicated."""
-        self.places: dict[str, Place] = {}
+        self.pending_coordinates: dict[str, NodeCoordinate] = {}
         """The coordinate updates that the leader has received but not yet replicated, by node name."""
         # Cached, because the lookup costs a system call before Python 3.12.
         self._loop = asyncio.get_running_loop()
@@ -269,7 +269,7 @@ class Driver:
 
     def replicate_forced_configuration(self) -> None:
         """Replicate the configuration that an operator forced with `peers.json`. Raises ProposalRefused."""
-        self.core.assert_configuration(self._clock.monotonic_ns())
+        self.core.propose_current_configuration(self._clock.monotonic_ns())
         self._schedule_processing()
 
     def transfer_leadership(self, target: str | None = None) -> None:
@@ -278,7 +278,7 @@ class Driver:
         self.core.transfer_leadership(target, self._clock.monotonic_ns())
         self._schedule_processing()
 
-    async def transfer_ended(self) -> None:
+    async def wait_for_transfer(self) -> None:
         """Wait until this server has stepped down or has abandoned the leadership transfer."""
         while self.core.role is Role.LEADER and self.core.transfer_target is not None:
             await self._clock.sleep(TRANSFER_POLL_NS)
@@ -381,7 +381,7 @@ class Driver:
                 at_once += 1
                 size += len(entry.data)
         if at_once:
-            self.core.applied(entries[at_once - 1].index)
+            self.core.on_applied(entries[at_once - 1].index)
         if at_once < len(entries):
             self._backlog.extend(entries[at_once:])
             self._catching_up = self._loop.create_task(self._catch_up())
@@ -393,11 +393,11 @@ class Driver:
         """Restore the leader's snapshot, then apply the entries after it. Yields to the event loop
         regularly."""
         try:
-            for _ in self.machine.restoring(snapshot.data):
+            for _ in self.machine.restore_in_steps(snapshot.data):
                 await asyncio.sleep(0)
                 if self.failed.done():
                     return
-            self.core.applied(snapshot.index)
+            self.core.on_applied(snapshot.index)
         except Exception as error:  # see `fail`
             self.fail(error)
             return
@@ -414,7 +414,7 @@ class Driver:
                     return
                 entry = self._backlog.popleft()
                 self._apply_entry(entry)
-                self.core.applied(entry.index)
+                self.core.on_applied(entry.index)
                 entries, size = entries + 1, size + len(entry.data)
                 if entries >= APPLIED_AT_ONCE or size >= APPLIED_BYTES_AT_ONCE:
                     entries = size = 0
@@ -423,7 +423,7 @@ class Driver:
             self._catching_up = None
             self._complete_reads()
             self._schedule_processing()
-            for _ in self.machine.store.forget():
+            for _ in self.machine.store.free_outdated():
                 await asyncio.sleep(0)
         except Exception as error:  # see `fail`
             self.fail(error)
@@ -534,7 +534,7 @@ class Driver:
                         self._send_synced(write.effects)
                         if write.passed is not None and not write.passed.done():
                             write.passed.set_result(None)
-                    self.core.synced(max(w.effects.batch for w in batch), self._clock.monotonic_ns())
+                    self.core.on_synced(max(w.effects.batch for w in batch), self._clock.monotonic_ns())
                 self._writing = False
                 self._schedule_processing()
         except Exception as error:  # see `fail`
@@ -595,7 +595,7 @@ class Driver:
         self._hand_to_writer(_WriteJob(Effects(0), passed))
         await passed
         pieces = []
-        for piece in view.pieces():
+        for piece in view.encode_chunks():
             pieces.append(piece)
             await asyncio.sleep(0)  # yield to the event loop
         snapshot = Snapshot(index, term, configuration, b"".join(pieces))

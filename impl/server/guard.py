@@ -25,7 +25,7 @@ from uuid import UUID
 
 import msgspec
 
-from splitbrain.impl.acl.authority import ANONYMOUS_ID, Authority, Denied
+from splitbrain.impl.acl.authority import ANONYMOUS_ID, Authorizer, Denied
 from splitbrain.impl.acl.policy import Access, Rule, parse
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import txn
@@ -51,7 +51,7 @@ from splitbrain.impl.features.acl.rows import (
 )
 from splitbrain.impl.features.acl.visibility import AclContext
 from splitbrain.impl.features.feature import Leader
-from splitbrain.impl.features.query.execution import FindHere
+from splitbrain.impl.features.query.execution import ExecuteLocal
 from splitbrain.impl.features.query.rows import resolve
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.requests import Code, Options, Reply, Request, RequestFailed
@@ -66,7 +66,7 @@ CACHED_TOKENS_MAX = 10 * 1024
 
 NOT_FOUND = "ACL not found"
 NOT_BOOTSTRAPPED = "ACL system must be bootstrapped before making any requests that require authorization"
-UNCHECKED = Authority((), False, "")
+UNCHECKED = Authorizer((), False, "")
 
 FOR_PRIMARY = frozenset((*QUERIES, *ORDERS))
 
@@ -147,18 +147,18 @@ class AclGuard:
 
     # --- Resolving tokens
 
-    async def authority(self, secret: str) -> Authority:
+    async def authority(self, secret: str) -> Authorizer:
         """Return the permissions of a token. Raises RequestFailed if the token is unknown."""
         return (await self._make_resolver(secret))()
 
-    async def _make_resolver(self, secret: str) -> Callable[[], Authority]:
+    async def _make_resolver(self, secret: str) -> Callable[[], Authorizer]:
         """Return a function that returns the token's current permissions. Both can raise RequestFailed."""
         secret = secret or ANONYMOUS_SECRET
         if secret in ROOTS:
             raise RequestFailed("Cannot resolve root ACL")
         recovery = self._tokens.agent_recovery
         if recovery and hmac.compare_digest(secret.encode(), recovery.encode()):
-            authority = Authority(self._recovery, False, f"agent-recovery:{self._config.node_name}")
+            authority = Authorizer(self._recovery, False, f"agent-recovery:{self._config.node_name}")
             return lambda: authority
         if self._store is not None:
             store = self._store
@@ -166,18 +166,18 @@ class AclGuard:
         identity = await self._resolve_remotely(secret)
         return lambda: self._authority_of(identity)
 
-    def _resolve_locally(self, store: Store, secret: str) -> Authority:
+    def _resolve_locally(self, store: Store, secret: str) -> Authorizer:
         identity = resolve_identity(store, secret, self._config.datacenter)
         if identity is None or 0 < identity.expires_ns < self._ports.clock.wall_ns():
             missing = "" if is_bootstrapped(store) else f"{NOT_BOOTSTRAPPED}: "
             raise RequestFailed(missing + NOT_FOUND, Code.DENIED)
         return self._authority_of(identity)
 
-    def _authority_of(self, identity: Identity | None) -> Authority:
+    def _authority_of(self, identity: Identity | None) -> Authorizer:
         """Return the permissions of `identity`, or those of the down policy if it is None."""
         if identity is None:
             allows = {"allow": True, "deny": False}.get(self._acl.down_policy, self._acl.default_allows)
-            return Authority((), allows, "primary-dc-down")
+            return Authorizer((), allows, "primary-dc-down")
         return _compile_authority(identity.rules, self._acl.default_allows, identity.accessor)
 
     async def _resolve_remotely(self, secret: str) -> Identity | None:
@@ -234,7 +234,7 @@ class AclGuard:
             raise RequestFailed("Local tokens are disabled")
         return msgspec.structs.replace(options, datacenter=primary)
 
-    def _make_context(self, authority: Authority, store: Store) -> AclContext:
+    def _make_context(self, authority: Authorizer, store: Store) -> AclContext:
         return AclContext(authority, store, self._ports.clock.wall_ns(), self._acl.enable_key_list_policy)
 
     async def authorize(self, request: Request[Any], options: Options, store: Store) -> AclContext | None:
@@ -286,7 +286,7 @@ class FilteredQuery:
         """Whether ACLs removed anything from the last result."""
 
     @property
-    def authority(self) -> Authority:
+    def authority(self) -> Authorizer:
         """The caller's permissions as this server knows them. The object is the same until they change.
 
         Raises RequestFailed.
@@ -320,7 +320,7 @@ def _authorize(request: Request[Any], context: AclContext) -> None:
 
 def _prepared_query_token(query: Query[Any], store: Store) -> str:
     """Return the token stored with a prepared query, which overrides the caller's, or "" if there is none."""
-    if not isinstance(query, FindHere):
+    if not isinstance(query, ExecuteLocal):
         return ""
     try:
         found = resolve(store, query.asked.name)
@@ -330,5 +330,5 @@ def _prepared_query_token(query: Query[Any], store: Store) -> str:
 
 
 @lru_cache(AUTHORITIES_MAX)
-def _compile_authority(policies: tuple[str, ...], default_allows: bool, accessor: str) -> Authority:
-    return Authority([rule for text in policies for rule in parse(text)], default_allows, accessor)
+def _compile_authority(policies: tuple[str, ...], default_allows: bool, accessor: str) -> Authorizer:
+    return Authorizer([rule for text in policies for rule in parse(text)], default_allows, accessor)

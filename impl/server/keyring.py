@@ -120,7 +120,7 @@ class PoolKeys:
     def stream_reader(self) -> StreamReader | EncryptedStreamReader:
         if self._keyring is None:
             return StreamReader()
-        return EncryptedStreamReader(lambda: self.keyring, demanded=self._config.encrypt_verify_incoming)
+        return EncryptedStreamReader(lambda: self.keyring, required=self._config.encrypt_verify_incoming)
 
     # --- Keyring queries from other members
 
@@ -130,7 +130,7 @@ class PoolKeys:
             if self._keyring is None:
                 return KeyReport(False, _NO_KEYS if question == keys.LIST else _NO_KEYRING)
             if question == keys.LIST:
-                return keys.report(self._keyring)
+                return keys.list_keys(self._keyring)
             self._log.info("asked to %s", question.removeprefix("_serf_").replace("-", " "))
             try:
                 changed = keys.CHANGES[question](self._keyring, keys.decode_request(payload))

@@ -17,7 +17,7 @@ from splitbrain.impl.features.feature import Duty
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.ports import Clock
 from splitbrain.impl.raft import ProposalRefused, Role
-from splitbrain.impl.records import Place
+from splitbrain.impl.records import NodeCoordinate
 from splitbrain.impl.server.driver import Driver, LeadershipLost
 from splitbrain.impl.state import Command, Store, encode_command
 
@@ -62,12 +62,12 @@ class Leadership:
         return self._driver.machine.last_applied
 
     @property
-    def signs(self) -> dict[str, int]:
-        return self._driver.signs
+    def session_renewals(self) -> dict[str, int]:
+        return self._driver.session_renewals
 
     @property
-    def places(self) -> dict[str, Place]:
-        return self._driver.places
+    def pending_coordinates(self) -> dict[str, NodeCoordinate]:
+        return self._driver.pending_coordinates
 
     def on_members_changed(self) -> None:
         """Wake the duty that waits for a change in the gossip pool."""

@@ -29,7 +29,7 @@ from splitbrain.impl.formats.durations import format_duration
 from splitbrain.impl.formats.versions import add_version
 from splitbrain.impl.gossip import Member
 from splitbrain.impl.ports import Ports
-from splitbrain.impl.records import Probe, definition_key
+from splitbrain.impl.records import CheckSpec, definition_key
 from splitbrain.impl.requests import Code, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.server.probes import StatusHandler, run_probe
@@ -59,12 +59,12 @@ class _SavedRegistrations(msgspec.Struct, frozen=True):
     """The registrations that the agent persists."""
 
     services: tuple[Service, ...] = ()
-    probes: tuple[Probe, ...] = ()
+    probes: tuple[CheckSpec, ...] = ()
     tokens: dict[str, str] = {}
     """The token of each registration, by `definition_key`."""
 
 
-class Local:
+class LocalState:
     """The services and checks of one agent."""
 
     def __init__(
@@ -81,7 +81,7 @@ class Local:
         """
         self.services: dict[str, Service] = {}
         self.checks: dict[str, Check] = {}
-        self._probes: dict[str, Probe] = {}
+        self._probes: dict[str, CheckSpec] = {}
         self._critical_since_ns: dict[str, int] = {}
         self._tasks: dict[str, asyncio.Task[None]] = {}
         """The task that runs each check or waits for its TTL, by check id."""
@@ -107,7 +107,7 @@ class Local:
     # --- Registration
 
     async def register(
-        self, service: Service, probes: Iterable[Probe], token: str = "", *, alone: bool = False
+        self, service: Service, probes: Iterable[CheckSpec], token: str = "", *, alone: bool = False
     ) -> None:
         """Register a service and its checks. With `alone`, remove its other checks. Raises OSError."""
         wanted = {probe.id: probe for probe in probes}
@@ -141,7 +141,7 @@ class Local:
         self._mark_changed()
         return True
 
-    async def add_check(self, probe: Probe, token: str = "") -> None:
+    async def add_check(self, probe: CheckSpec, token: str = "") -> None:
         """Register a check and start it. Raises OSError if it cannot be persisted."""
         async with self._writing:
             probes = {**self._probes, probe.id: probe}
@@ -159,7 +159,7 @@ class Local:
         self._mark_changed()
         return True
 
-    async def redefine(self, config: AgentConfig) -> None:
+    async def reload_definitions(self, config: AgentConfig) -> None:
         """Replace the services and checks of the old configuration with those of `config`. Raises OSError.
 
         Registrations made through the API stay, and unchanged checks keep their status.
@@ -208,7 +208,7 @@ class Local:
     async def _persist(
         self,
         services: Mapping[str, Service],
-        probes: Mapping[str, Probe],
+        probes: Mapping[str, CheckSpec],
         gone: Collection[str] = (),
         config: AgentConfig | None = None,
         registrars: Mapping[str, str] | None = None,
@@ -251,7 +251,7 @@ class Local:
 
     # --- Checks
 
-    def _install_check(self, probe: Probe) -> None:
+    def _install_check(self, probe: CheckSpec) -> None:
         old = self.checks.get(probe.id)
         of = self.services.get(probe.service_id)
         # Many clients register the same check at each start. That must not reset its status.
@@ -282,7 +282,7 @@ class Local:
         if task is not None:
             task.cancel()
 
-    def _start_check(self, probe: Probe) -> None:
+    def _start_check(self, probe: CheckSpec) -> None:
         """Start the task of a check, cancelling any running one."""
         task = self._tasks.pop(probe.id, None)
         if task is not None:
@@ -298,15 +298,15 @@ class Local:
         if work is not None:
             self._tasks[probe.id] = asyncio.get_running_loop().create_task(work(probe))
 
-    def _can_run_script(self, probe: Probe) -> bool:
+    def _can_run_script(self, probe: CheckSpec) -> bool:
         config = self._config
         return config.enable_script_checks or (config.enable_local_script_checks and probe in config.checks)
 
-    async def _expire_after_ttl(self, probe: Probe) -> None:
+    async def _expire_after_ttl(self, probe: CheckSpec) -> None:
         await self._ports.clock.sleep(probe.ttl_ns)
         self._set_status(probe.id, catalog.CRITICAL, "TTL expired")
 
-    async def _run_check_periodically(self, probe: Probe) -> None:
+    async def _run_check_periodically(self, probe: CheckSpec) -> None:
         handler = StatusHandler(probe)
         await self._ports.clock.sleep(self._ports.random.randrange(min(probe.interval_ns, SECOND_NS)))
         while True:
@@ -417,7 +417,7 @@ class Local:
         Raises RequestFailed.
         """
         name = self._config.node_name
-        there = (await self._request(catalog.OnNode(name))).result
+        there = (await self._request(catalog.GetNodeContents(name))).result
         node = catalog.agent_node(
             self._config.advertise_addr, name, self._config.node_id, self._config.node_meta
         )

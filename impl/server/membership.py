@@ -16,7 +16,7 @@ from typing import Literal
 from uuid import UUID
 
 from splitbrain.impl.config import AgentConfig
-from splitbrain.impl.features.cluster import Autopilot, Configure, Name, get_cluster
+from splitbrain.impl.features.cluster import AssignClusterId, Autopilot, Configure, get_cluster
 from splitbrain.impl.features.feature import Leader
 from splitbrain.impl.features.server_tags import ServerInfo, server_info
 from splitbrain.impl.gossip import Member
@@ -27,7 +27,7 @@ from splitbrain.impl.raft import (
     ProposalRefused,
     Role,
 )
-from splitbrain.impl.requests import Identity, Inquiry, RequestFailed, Standing
+from splitbrain.impl.requests import Identity, RequestFailed, ServerContext, ServerRequest
 from splitbrain.impl.server.bootstrap import TURN_NS, Bootstrapper
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.reconciling import ClusterView, NonVoterHealth, StabilityTracker, choose_change
@@ -54,13 +54,13 @@ RefusalReason = Literal["unreachable", "mistaken", "foreign"]
 log = logging.getLogger("agent.server")
 
 
-class Identify(Inquiry[Identity], frozen=True, tag="Membership.Identify"):
+class Identify(ServerRequest[Identity], frozen=True, tag="Membership.Identify"):
     """A request for a server's identity, which the leader sends before it adds the server."""
 
     cluster: str
     """The leader's cluster id, so that a server of another cluster logs the conflict; "" to log nothing."""
 
-    async def answer(self, server: Standing) -> Identity:
+    async def answer(self, server: ServerContext) -> Identity:
         identity = server.identity()
         if self.cluster and identity.cluster not in ("", self.cluster):
             log.error(
@@ -167,14 +167,13 @@ class Membership:
         forced = core.configuration_is_forced
         if not get_cluster(leader.store).id:
             autopilot = Autopilot(*(getattr(self._config, name) for name in Autopilot.__struct_fields__))
-            if autopilot != Autopilot(
-                server_stabilization_ns=autopilot.server_stabilization_ns
-            ):  # `Name` sets the stabilization time
+            # `AssignClusterId` sets the stabilization time.
+            if autopilot != Autopilot(server_stabilization_ns=autopilot.server_stabilization_ns):
                 await leader.apply(Configure(autopilot, modify_index=0))
         if forced or not get_cluster(leader.store).id:
             name = str(UUID(int=self._ports.random.getrandbits(128), version=4))
             # A lost server may return with entries that the recovery discarded. A new id keeps it out.
-            await leader.apply(Name(name, self._config.server_stabilization_ns, forced))
+            await leader.apply(AssignClusterId(name, self._config.server_stabilization_ns, forced))
         if forced:
             self._driver.replicate_forced_configuration()
         while True:
@@ -284,7 +283,7 @@ class Membership:
 
     # --- Leaving
 
-    async def hand_over(self) -> None:
+    async def hand_over_leadership(self) -> None:
         """Transfer leadership, if this server is the leader and has another voter (Consul: server.go,
         Leave)."""
         core = self._driver.core
@@ -295,7 +294,7 @@ class Membership:
         except ProposalRefused as error:
             log.warning("cannot hand over leadership: %s", error)
             return
-        await self._driver.transfer_ended()
+        await self._driver.wait_for_transfer()
         if core.role is Role.LEADER:
             log.warning("no server took over leadership: there is no leader until the next election")
 

@@ -15,17 +15,17 @@ from typing import Any, cast
 
 from splitbrain.impl.gossip import (
     Address,
-    Answers,
     Gossip,
     JoinFinished,
     LeaveFinished,
+    LogWarning,
     Malformed,
     MemberChanged,
     OpenStream,
     Query,
+    QueryResult,
     SendDatagram,
     UserEvent,
-    Warned,
     keys,
 )
 from splitbrain.impl.gossip.encryption import OVERHEAD_BYTES
@@ -68,7 +68,7 @@ class Pool:
         self._timer_ns = 0
         self._exchanges: dict[_StreamExchange, None] = {}
         self._joining: dict[Address, list[asyncio.Future[str]]] = {}
-        self._asking: dict[int, asyncio.Future[Answers]] = {}
+        self._asking: dict[int, asyncio.Future[QueryResult]] = {}
         self._answering: set[asyncio.Task[None]] = set()
         self._closed = False
         self._left: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -85,7 +85,7 @@ class Pool:
         network = self._ports.network
         self._listener = await network.listen(lambda: _StreamExchange(self, None), self._bind)
         bound = (self._bind[0], self._listener.address[1])
-        self._datagrams = await network.datagrams(lambda: _DatagramProtocol(self), bound)
+        self._datagrams = await network.open_datagram_endpoint(lambda: _DatagramProtocol(self), bound)
         self.process_effects()
 
     def close(self) -> None:
@@ -134,10 +134,10 @@ class Pool:
         self.gossip.fire(name, payload, False, self.now_ns())
         self.process_effects()
 
-    async def ask(self, name: str, payload: bytes, relay_factor: int) -> Answers:
+    async def query(self, name: str, payload: bytes, relay_factor: int) -> QueryResult:
         """Send a Serf query to all members, and return the responses that arrive in time. Raises TooLarge."""
         question = self.gossip.ask(name, payload, relay_factor, self.now_ns())
-        future: asyncio.Future[Answers] = asyncio.get_running_loop().create_future()
+        future: asyncio.Future[QueryResult] = asyncio.get_running_loop().create_future()
         self._asking[question] = future
         self.process_effects()
         try:
@@ -194,11 +194,11 @@ class Pool:
                         answering = asyncio.get_running_loop().create_task(self._answer_keyring_query(effect))
                         self._answering.add(answering)
                         answering.add_done_callback(self._answering.discard)
-                case Answers():
+                case QueryResult():
                     asking = self._asking.get(effect.question)
                     if asking is not None and not asking.done():
                         asking.set_result(effect)
-                case Warned():
+                case LogWarning():
                     self.log.warning("%s", effect.text)
         self._set_timer()
         if members_changed:
@@ -255,7 +255,7 @@ class Pool:
             exchange.abort()
         error = exchange.finished.result()
         if error:
-            self.gossip.stream_failed(effect.token, error, self.now_ns())
+            self.gossip.on_stream_failed(effect.token, error, self.now_ns())
             self.process_effects()
 
     def track_exchange(self, exchange: _StreamExchange) -> None:
@@ -287,7 +287,7 @@ class _DatagramProtocol(asyncio.DatagramProtocol):
         except Malformed as error:
             self._pool.log.warning("dropped a packet from %s:%d: %s", addr[0], addr[1], error)
             return
-        self._pool.gossip.datagram(data, (addr[0], addr[1]), self._pool.now_ns())
+        self._pool.gossip.on_datagram(data, (addr[0], addr[1]), self._pool.now_ns())
         self._pool.process_effects()
 
     def error_received(self, exc: Exception) -> None:
@@ -339,10 +339,10 @@ class _StreamExchange(asyncio.Protocol):
         now_ns = self._pool.now_ns()
         if self._effect is not None:
             self.finished.set_result("")
-            self._pool.gossip.stream_reply(self._effect.token, message, now_ns)
+            self._pool.gossip.on_stream_reply(self._effect.token, message, now_ns)
         else:
             self.finished.set_result("")
-            self._respond_and_close(self._pool.gossip.stream_request(message, self.source, now_ns))
+            self._respond_and_close(self._pool.gossip.on_stream_request(message, self.source, now_ns))
         self._pool.process_effects()
 
     def _respond_and_close(self, message: bytes) -> None:

@@ -29,7 +29,7 @@ import httptools
 import msgspec
 
 from splitbrain.impl.ports import Address, Ports
-from splitbrain.impl.records import CRITICAL, PASSING, WARNING, Probe
+from splitbrain.impl.records import CRITICAL, PASSING, WARNING, CheckSpec
 from splitbrain.impl.tls.stream import Session, TlsProtocol
 
 SECOND_NS = 1_000_000_000
@@ -45,7 +45,7 @@ CheckResult = tuple[str, str]
 """The status and the output of one run of a check."""
 
 
-async def run_probe(probe: Probe, ports: Ports) -> CheckResult:
+async def run_probe(probe: CheckSpec, ports: Ports) -> CheckResult:
     """Run a check once, and return its status and output. A timeout or an error is critical."""
     timeout_ns = probe.timeout_ns or TIMEOUT_NS
     asking = {"http": _check_http, "tcp": _check_tcp, "script": _run_script}[probe.type]
@@ -58,7 +58,7 @@ async def run_probe(probe: Probe, ports: Ports) -> CheckResult:
         return CRITICAL, f"{probe.http or probe.tcp or ' '.join(probe.script)}: {error}"
 
 
-async def _check_http(probe: Probe, ports: Ports) -> CheckResult:
+async def _check_http(probe: CheckSpec, ports: Ports) -> CheckResult:
     step = probe
     for _ in range(REQUESTS_MAX):
         status, text, location = await _send_http_request(step, ports)
@@ -69,7 +69,7 @@ async def _check_http(probe: Probe, ports: Ports) -> CheckResult:
     raise ValueError(f"stopped after {REQUESTS_MAX} redirects")
 
 
-def _follow_redirect(probe: Probe, status: int, location: str) -> Probe:
+def _follow_redirect(probe: CheckSpec, status: int, location: str) -> CheckSpec:
     url = urljoin(probe.http, location)
     if urlsplit(url).hostname != urlsplit(probe.http).hostname:  # headers may hold credentials
         probe = msgspec.structs.replace(probe, header={}, tls_server_name="")
@@ -78,7 +78,7 @@ def _follow_redirect(probe: Probe, status: int, location: str) -> Probe:
     return msgspec.structs.replace(probe, http=url)
 
 
-async def _send_http_request(probe: Probe, ports: Ports) -> tuple[int, str, str]:
+async def _send_http_request(probe: CheckSpec, ports: Ports) -> tuple[int, str, str]:
     """Send one HTTP request, and return the status, the start of the body, and the Location header."""
     url = urlsplit(probe.http)
     secure = url.scheme == "https"
@@ -108,7 +108,7 @@ def _tls_context(*, verify: bool) -> ssl.SSLContext:
     return context
 
 
-def _encode_request(probe: Probe, url: SplitResult) -> bytes:
+def _encode_request(probe: CheckSpec, url: SplitResult) -> bytes:
     path = f"{url.path or '/'}{'?' if url.query else ''}{url.query}"
     credentials = b64encode(unquote_to_bytes(f"{url.username}:{url.password or ''}")).decode()
     given: Mapping[str, tuple[str, ...]] = {
@@ -165,7 +165,7 @@ class _HttpClientProtocol(asyncio.Protocol):
             self.done.set_exception(exc or ConnectionResetError("closed without an answer"))
 
 
-async def _check_tcp(probe: Probe, ports: Ports) -> CheckResult:
+async def _check_tcp(probe: CheckSpec, ports: Ports) -> CheckResult:
     host, _, port = probe.tcp.rpartition(":")
     transport = await ports.network.connect(
         asyncio.Protocol, await _resolve_address(host.strip("[]"), int(port))
@@ -183,7 +183,7 @@ async def _resolve_address(host: str, port: int) -> Address:
     return host, port
 
 
-async def _run_script(probe: Probe, ports: Ports) -> CheckResult:
+async def _run_script(probe: CheckSpec, ports: Ports) -> CheckResult:
     code, output = await run_program(probe.script)
     return {0: PASSING, 1: WARNING}.get(code, CRITICAL), output
 
@@ -253,7 +253,7 @@ class StatusHandler:
     (Consul: StatusHandler.)
     """
 
-    def __init__(self, probe: Probe) -> None:
+    def __init__(self, probe: CheckSpec) -> None:
         self._probe = probe
         self._successes = 0
         self._failures = 0

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 
 from splitbrain.impl.features.cluster import Autopilot
 from splitbrain.impl.raft import AddVoter, Configuration, ConfigurationChange, RemoveServer
-from splitbrain.impl.raft.membership import changed
+from splitbrain.impl.raft.membership import apply_change
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,7 +48,7 @@ def choose_change(
     answering = known.answering - known.failed  # either Raft or gossip may notice a failure first
 
     def keeps_quorum(change: ConfigurationChange) -> bool:
-        voters = changed(configuration, change).voters
+        voters = apply_change(configuration, change).voters
         return 2 * sum(voter in answering for voter in voters) > len(voters)
 
     servers, voters = configuration.servers, configuration.voters

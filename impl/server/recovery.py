@@ -22,13 +22,13 @@ from splitbrain.impl.config import is_ip, parse_address
 from splitbrain.impl.formats.versions import add_version
 from splitbrain.impl.ports import Disk
 from splitbrain.impl.raft import Configuration, EntryKind, Restored, Server
-from splitbrain.impl.raft.membership import Recovery, first_term
+from splitbrain.impl.raft.membership import Recovery, first_term_of_era
 from splitbrain.impl.state import StateError
 
 FILE = "peers.json"
-KEPT = "recovery"
+SAVED_FILE = "recovery"
 FORMAT_VERSION = 1
-"""The format version of the file `KEPT`."""
+"""The format version of the file `SAVED_FILE`."""
 
 log = logging.getLogger("agent.server")
 
@@ -71,25 +71,25 @@ def _last_configuration_term(restored: Restored) -> int:
 async def recover(disk: Disk, restored: Restored) -> Recovery | None:
     """Return the configuration that an operator forced with `peers.json`, at this start or earlier, or None.
 
-    A new `peers.json` is saved as `KEPT` and removed. `restored` is the Raft state from the disk.
+    A new `peers.json` is saved as `SAVED_FILE` and removed. `restored` is the Raft state from the disk.
     """
     if FILE in disk.names():
         configuration = _parse_peers(disk.read(FILE))
-        recovery = Recovery(first_term(configuration, restored.hard_state.term), configuration)
-        if KEPT in disk.names():
-            before = msgspec.msgpack.decode(disk.read(KEPT), type=Recovery)
+        recovery = Recovery(first_term_of_era(configuration, restored.hard_state.term), configuration)
+        if SAVED_FILE in disk.names():
+            before = msgspec.msgpack.decode(disk.read(SAVED_FILE), type=Recovery)
             if before.configuration == configuration and _last_configuration_term(restored) <= before.term:
                 recovery = before  # the same file was given twice, with no configuration change in between
         kept = msgspec.msgpack.encode(add_version(recovery, FORMAT_VERSION))
-        await disk.replace(KEPT, kept)
+        await disk.replace(SAVED_FILE, kept)
         disk.remove(FILE)
         # Write again to sync the directory: `peers.json` must not reappear after a power cut.
-        await disk.replace(KEPT, kept)
+        await disk.replace(SAVED_FILE, kept)
         log.warning(
             "recovering the cluster with the servers %s",
             ", ".join(server.address for server in recovery.configuration.servers),
         )
         return recovery
-    if KEPT in disk.names():
-        return msgspec.msgpack.decode(disk.read(KEPT), type=Recovery)
+    if SAVED_FILE in disk.names():
+        return msgspec.msgpack.decode(disk.read(SAVED_FILE), type=Recovery)
     return None

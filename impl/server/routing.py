@@ -46,11 +46,11 @@ from splitbrain.impl.requests import (
     DEFAULT,
     Code,
     Identity,
-    Inquiry,
     Options,
     Reply,
     Request,
     RequestFailed,
+    ServerRequest,
     has_effect,
 )
 from splitbrain.impl.server.bootstrap import Bootstrapper
@@ -176,7 +176,7 @@ class Router:
         except _Retryable as error:
             raise error.failure from None
 
-    async def call_server(self, address: Address, inquiry: Inquiry[Result]) -> Result:
+    async def call_server(self, address: Address, inquiry: ServerRequest[Result]) -> Result:
         """Send a request to one specific server. Raises Unreachable, ConnectionLost or RequestFailed."""
         reply: Reply[Result] = await self._clients.call(
             address, inquiry, DEFAULT, True, self._config.rpc_client_timeout_ns
@@ -238,7 +238,7 @@ class Router:
         assert self._driver is not None
         return self._driver
 
-    def names(self) -> Mapping[str, str]:
+    def server_names(self) -> Mapping[str, str]:
         return self._servers.names
 
     def now_ns(self) -> int:
@@ -302,7 +302,7 @@ class Router:
                     if guard is None:
                         return Reply(await self._propose(request))
                     return await guard.propose(request, options, store, self._propose)
-            elif isinstance(request, Inquiry) or core.leader == core.id:
+            elif isinstance(request, ServerRequest) or core.leader == core.id:
                 if guard is not None:
                     await guard.authorize(request, options, store)
                 return Reply(await request.answer(self))
@@ -316,8 +316,8 @@ class Router:
 
     async def _propose(self, command: Command[Result]) -> Result:
         assert self._driver is not None
-        if objection := command.objection():
-            raise RequestFailed(objection)
+        if problem := command.validation_error():
+            raise RequestFailed(problem)
         began_ns = self.now_ns()
         result: Result = await self._driver.propose(encode_command(command))
         if timer := APPLY_TIMERS.get(type(command)):
@@ -389,7 +389,7 @@ class Router:
     async def _call_first_server(
         self, servers: ServerList, request: Request[Result], options: Options
     ) -> Reply[Result]:
-        server = servers.front()
+        server = servers.first()
         if server is None:
             raise RequestFailed(NO_SERVERS)
         return await self._call_listed_server(server, servers, request, options)
@@ -421,6 +421,6 @@ class Router:
         except RequestFailed as error:
             text = f"rpc error making call: {error}"
             limited = Code.RETRY_LATER if forwarded else Code.RETRY_ELSEWHERE
-            if error.may_be_tried_again or error.code is limited:
+            if error.is_retryable or error.code is limited:
                 raise _Retryable(text, error.code) from error
             raise RequestFailed(text, error.code) from error

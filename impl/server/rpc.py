@@ -29,10 +29,10 @@ from splitbrain.impl.requests import (
     RequestFailed,
     decode_result,
     has_effect,
-    has_lasting_result,
+    has_immutable_result,
 )
 from splitbrain.impl.server.frames import DECODE_ERRORS, FRAME_BYTES_MAX, RPC, FramedConnection
-from splitbrain.impl.state.result_cache import Remembered
+from splitbrain.impl.state.result_cache import ResultCache
 
 CONNECT_TIMEOUT_NS = 1_000_000_000
 
@@ -255,7 +255,7 @@ class RpcClientPool:
         self._ports = ports
         self._clients: dict[tuple[Address, int], _RpcClient] = {}
         self._abandoned: dict[_RpcClient, Timer] = {}
-        self._result_cache = Remembered(CACHED_RESULTS_MAX)
+        self._result_cache = ResultCache(CACHED_RESULTS_MAX)
 
     async def call(
         self,
@@ -302,7 +302,7 @@ class RpcClientPool:
 class _RpcClient:
     """The client side of one RPC connection."""
 
-    def __init__(self, ports: Ports, address: Address, result_cache: Remembered) -> None:
+    def __init__(self, ports: Ports, address: Address, result_cache: ResultCache) -> None:
         self._ports = ports
         self._result_cache = result_cache
         self._name = f"{address[0]}:{address[1]}"
@@ -403,7 +403,7 @@ class _RpcClient:
         del self._waiting[message.id]
 
     def _decode_result(self, request: Request[Any], data: msgspec.Raw) -> Any:
-        if not has_lasting_result(type(request)):
+        if not has_immutable_result(type(request)):
             return decode_result(request, data)
         came = bytes(data)
         return self._result_cache.get(_encode(request), came, lambda: decode_result(request, came))

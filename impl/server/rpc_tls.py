@@ -49,10 +49,10 @@ class RpcNetwork:
     async def listen(self, factory: Callable[[], asyncio.Protocol], address: Address) -> Listener:
         return await self._network.listen(factory, address)
 
-    async def datagrams(
+    async def open_datagram_endpoint(
         self, factory: Callable[[], asyncio.DatagramProtocol], address: Address
     ) -> asyncio.DatagramTransport:
-        return await self._network.datagrams(factory, address)
+        return await self._network.open_datagram_endpoint(factory, address)
 
     async def connect(self, factory: Callable[[], asyncio.Protocol], address: Address) -> asyncio.Transport:
         """Connect to a server. Raises OSError if that fails, or if its certificate is rejected."""
@@ -61,7 +61,9 @@ class RpcNetwork:
             return await self._network.connect(factory, address)
         name = server_name(self._datacenter_of(address), self._domain)
         session = Session(
-            contexts.rpc_out, server_side=False, server_name=name if contexts.names_demanded else None
+            contexts.rpc_out,
+            server_side=False,
+            server_name=name if contexts.verifies_server_hostname else None,
         )
         protocol = TlsProtocol(factory(), session, greeting=bytes((TLS,)))
         transport = await self._network.connect(lambda: protocol, address)

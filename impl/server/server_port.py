@@ -10,17 +10,17 @@ from typing import cast
 
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import COMMANDS, QUERIES
-from splitbrain.impl.net.connection_limit import Guests
+from splitbrain.impl.net.connection_limit import ConnectionLimiter
 from splitbrain.impl.ports import Listener, Ports, Timer
 from splitbrain.impl.raft import decode_message
-from splitbrain.impl.raft.membership import ERA, recoveries
+from splitbrain.impl.raft.membership import ERA, count_recoveries
 from splitbrain.impl.raft.messages import AppendReply
 from splitbrain.impl.server import bootstrap, membership
 from splitbrain.impl.server.driver import Driver
 from splitbrain.impl.server.frames import DECODE_ERRORS, RAFT, RPC, FramedConnection
 from splitbrain.impl.server.rpc import RpcHandler, RpcServer
 from splitbrain.impl.server.rpc_tls import TLS, is_server
-from splitbrain.impl.state.requests import decoder_of
+from splitbrain.impl.state.requests import make_union_decoder
 from splitbrain.impl.tls.settings import Contexts
 from splitbrain.impl.tls.stream import Session, TlsTransport
 from splitbrain.impl.tls.stream import explain as explain_tls
@@ -40,8 +40,8 @@ BUFFER_CHECK_BYTES = 1024 * 1024
 BETWEEN_SERVERS = (*bootstrap.REQUESTS, *membership.REQUESTS)
 """Requests that client agents may not send."""
 
-_decode_request = decoder_of((*COMMANDS, *QUERIES)).decode
-_decode_servers_request = decoder_of((*COMMANDS, *QUERIES, *BETWEEN_SERVERS)).decode
+_decode_request = make_union_decoder((*COMMANDS, *QUERIES)).decode
+_decode_servers_request = make_union_decoder((*COMMANDS, *QUERIES, *BETWEEN_SERVERS)).decode
 
 log = logging.getLogger("agent")
 
@@ -58,7 +58,7 @@ class ServerPort:
         answer: RpcHandler,
     ) -> None:
         self.tls = tls
-        self.connection_limit = Guests(config.rpc_max_conns_per_client)
+        self.connection_limit = ConnectionLimiter(config.rpc_max_conns_per_client)
         self.connections: dict[FramedConnection, None] = {}
         self._config = config
         self._ports = ports
@@ -99,7 +99,7 @@ class ServerPort:
     def _has_server_rights(self, connection: _Connection) -> bool:
         """Return whether the peer may use Raft and the bootstrap. A client agent's certificate is not
         enough."""
-        if not (self.tls().rpc_demanded and self.tls().names_demanded):
+        if not (self.tls().is_rpc_tls_required and self.tls().verifies_server_hostname):
             return True
         session = connection.session
         return session is not None and is_server(session, self._config.datacenter, self._config.dns.domain)
@@ -134,7 +134,7 @@ class ServerPort:
 
 def _is_after_recovery(term: int, own_term: int) -> bool:
     """Return whether `peers.json` recoveries can explain why `term` is so far ahead of `own_term`."""
-    far = recoveries(term) - recoveries(own_term)
+    far = count_recoveries(term) - count_recoveries(own_term)
     return term // ERA != own_term // ERA and far <= ERA_STEP_MAX and term % ERA <= ERA // 2
 
 
@@ -169,7 +169,7 @@ class _Connection(FramedConnection):
             if data[0] == TLS:
                 self._begin_tls()
                 data = data[1:]
-            elif self._port.tls().rpc_demanded:
+            elif self._port.tls().is_rpc_tls_required:
                 self.reject("it does not speak TLS, as verify_incoming demands")
         if self.session is not None and self._transport is not None:
             data = self._decrypt(self.session, data)
@@ -193,7 +193,7 @@ class _Connection(FramedConnection):
             return session.receive(data)
         except ssl.SSLError as error:
             transport.flush()  # send the TLS alert
-            transport.beneath.close()
+            transport.underlying.close()
             self._transport = None
             log.warning("closed the connection with %s: %s", self.peer, explain_tls(error))
             return b""
@@ -205,5 +205,5 @@ class _Connection(FramedConnection):
         if self._deadline is not None:
             self._deadline.cancel()
         if self._counted_address is not None:
-            self._port.connection_limit.leave(self._counted_address)
+            self._port.connection_limit.release(self._counted_address)
         self._port.connection_closed(self)

@@ -119,7 +119,7 @@ class ServerList:
         for server in present.values():
             self._servers.insert(self._random.randrange(len(self._servers) + 1), server)
 
-    def front(self) -> ServerInfo | None:
+    def first(self) -> ServerInfo | None:
         return self._servers[0] if self._servers else None
 
     def shuffle(self) -> None:

@@ -81,7 +81,7 @@ def gauges(agent: Agent, router: Router, driver: Driver | None) -> dict[str, flo
             "consul.state.service_instances": float(counted.service_instances),
             "consul.state.billable_service_instances": float(counted.billable_service_instances),
             "consul.state.kv_entries": float(len(store[PAIRS])),
-            "consul.session_ttl.active": float(len(driver.signs)),
+            "consul.session_ttl.active": float(len(driver.session_renewals)),
         }
         if leads:
             servers = servers_health(router)

@@ -76,7 +76,7 @@ class WanPool:
             "wan",
             PoolKeys(config, ports, "wan"),
         )
-        self.pool.gossip.objections = self._rejection_reasons
+        self.pool.gossip.reject_members = self._rejection_reasons
 
     def _tags(self) -> dict[str, str]:
         return {**common_tags(self._config), "pool": "wan", "cluster": self._cluster()}

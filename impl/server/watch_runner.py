@@ -19,7 +19,7 @@ from splitbrain.impl.features.catalog import PASSING
 from splitbrain.impl.formats.durations import parse_duration
 from splitbrain.impl.http.application import Application, RoutedAgent
 from splitbrain.impl.ports import Ports
-from splitbrain.impl.records import Probe
+from splitbrain.impl.records import CheckSpec
 from splitbrain.impl.requests import RequestFailed
 from splitbrain.impl.server import probes
 from splitbrain.impl.watches.config import HttpHandler, Watch
@@ -107,7 +107,7 @@ class Watches:
             log.error("%s: the handler failed: %s", watch, output)
 
     async def _call_webhook(self, handler: HttpHandler, index: str, data: str) -> tuple[bool, str]:
-        request = Probe(
+        request = CheckSpec(
             id="",
             name="",
             http=handler.path,

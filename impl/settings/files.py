@@ -174,9 +174,9 @@ def _unwrap_single(value: Any) -> Any:
 def _coerce(key: Key, value: Any) -> Any:
     """Coerce a value to the form that its key expects, where that is possible."""
     if key.kind is Kind.OBJECTS:
-        return hcl.plain(list(value) if isinstance(value, list) else [value])
+        return hcl.unwrap_blocks(list(value) if isinstance(value, list) else [value])
     if key.kind in (Kind.OBJECT, Kind.NAMED):
-        return hcl.plain(_unwrap_single(value))
+        return hcl.unwrap_blocks(_unwrap_single(value))
     if key.kind is Kind.NUMBER and isinstance(value, float) and value.is_integer() and abs(value) < 2**63:
         return int(value)  # Go accepts this too
     return value

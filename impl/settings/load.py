@@ -129,7 +129,7 @@ class _SettingsReader:
         if text is None:
             return default
         try:
-            found = addresses.own(text)
+            found = addresses.parse_listen_addresses(text)
         except ValueError as error:
             raise BrokenConfig(f"{key}: {error}") from None
         if found:
@@ -352,9 +352,9 @@ def _default_advertise_address(bind: str) -> str:
     """Return the default advertise address: `bind`, or the default route's address if `bind` is a
     wildcard."""
     if bind == "0.0.0.0":
-        return addresses.route_out() or "127.0.0.1"
+        return addresses.default_route_address() or "127.0.0.1"
     if bind == "::":
-        return addresses.route_out(socket.AF_INET6) or "::1"
+        return addresses.default_route_address(socket.AF_INET6) or "::1"
     return bind
 
 

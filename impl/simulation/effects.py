@@ -105,13 +105,13 @@ class EffectReporter:
         agent.request = observed_request  # type: ignore[method-assign,assignment]
 
     def _observe_events(self, agent: Agent, node: str) -> None:
-        hear = agent.events.hear
+        receive = agent.events.receive
 
-        def observed_hear(told: gossip.UserEvent) -> None:
-            self._ledger.note_effect(told.payload, "delivery", f"{node} delivered the event")
-            hear(told)
+        def observed_receive(received: gossip.UserEvent) -> None:
+            self._ledger.note_effect(received.payload, "delivery", f"{node} delivered the event")
+            receive(received)
 
-        agent.events.hear = observed_hear  # type: ignore[method-assign]
+        agent.events.receive = observed_receive  # type: ignore[method-assign]
 
     def _observe_services(self, agent: Agent, node: str) -> None:
         local, ledger = agent.local, self._ledger

@@ -270,10 +270,10 @@ class _TracedGossip(WatchedGossip):
         if self.name == self._traced_name:
             self._steps.register_member(self, self._node)
 
-    def datagram(self, data: bytes, source: Address, now_ns: int) -> None:
+    def on_datagram(self, data: bytes, source: Address, now_ns: int) -> None:
         if self.name == self._traced_name:
             self._steps.record_datagram(self, data, source)
-        super().datagram(data, source, now_ns)
+        super().on_datagram(data, source, now_ns)
 
     def take(self) -> list[Effect]:
         effects = super().take()

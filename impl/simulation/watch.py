@@ -60,12 +60,13 @@ class Watch:
         """How many log entries have been committed."""
         return sum(raft.committed_index for raft in self._raft.values())
 
-    def tell(self, now: Callable[[], float]) -> None:
-        """Start recording a protocol trace for `told`. `now` returns the simulated time in seconds."""
+    def start_trace(self, now: Callable[[], float]) -> None:
+        """Start recording a protocol trace for `get_trace`. `now` returns the simulated time in seconds."""
         self._steps = StepRecorder(now)
 
-    def told(self) -> Sequence[Mapping[str, Any]]:
-        """Return the recorded protocol trace (see `steps`), which is empty unless `tell` was called."""
+    def get_trace(self) -> Sequence[Mapping[str, Any]]:
+        """Return the recorded protocol trace (see `steps`), which is empty unless `start_trace` was
+        called."""
         return () if self._steps is None else self._steps.export()
 
     def report_to(self, ledger: Ledger) -> None:
@@ -132,7 +133,7 @@ class Watch:
 
         A "vote" is for another server; a candidate's own vote is part of its new "term".
         """
-        if file in (SNAPSHOT_FILE, NODE_ID_FILE, bootstrap.FILE, recovery.KEPT):
+        if file in (SNAPSHOT_FILE, NODE_ID_FILE, bootstrap.FILE, recovery.SAVED_FILE):
             return frozenset({file})
         program = self._programs.get(node)
         agent = None if program is None else program.agent

@@ -28,7 +28,7 @@ from sortedcontainers import SortedDict
 
 from splitbrain.impl.formats.versions import USE_NEWER, describe_newer, read_version
 from splitbrain.impl.state.errors import GarbledCommand, GarbledSnapshot, IndexOutOfOrder
-from splitbrain.impl.state.requests import AnyCommand, LongCommand, decoder_of, encoded_prefix
+from splitbrain.impl.state.requests import AnyCommand, LongCommand, encoded_prefix, make_union_decoder
 from splitbrain.impl.state.store import Schema, Store
 
 SNAPSHOT_VERSION = 2
@@ -83,9 +83,9 @@ class View:
 
     def encode(self) -> bytes:
         """Encode the view as a snapshot for `StateMachine.restore`. May be called from another thread."""
-        return b"".join(self.pieces())
+        return b"".join(self.encode_chunks())
 
-    def pieces(self) -> Iterator[bytes]:
+    def encode_chunks(self) -> Iterator[bytes]:
         """Yield the encoded snapshot in chunks, so that the caller can do other work in between."""
         contents = tuple(_TableSummary(name, len(rows), index) for name, index, rows in self._tables)
         encoder = msgspec.msgpack.Encoder()
@@ -101,7 +101,7 @@ class StateMachine:
     def __init__(self, schemas: Sequence[Schema[Any]], commands: Sequence[type[AnyCommand]]) -> None:
         self.store = Store(schemas)
         self.last_applied = 0
-        self._decoder = decoder_of(commands)
+        self._decoder = make_union_decoder(commands)
         self._long = tuple(encoded_prefix(kind) for kind in commands if issubclass(kind, LongCommand))
 
     def decode(self, data: bytes) -> AnyCommand:
@@ -162,14 +162,14 @@ class StateMachine:
 
         Raises GarbledSnapshot, with the state unchanged.
         """
-        for _ in itertools.chain(self.restoring(data), self.store.forget()):
+        for _ in itertools.chain(self.restore_in_steps(data), self.store.free_outdated()):
             pass
 
-    def restoring(self, data: bytes) -> Iterator[None]:
+    def restore_in_steps(self, data: bytes) -> Iterator[None]:
         """Restore a snapshot in short steps, so that the caller can do other work in between.
 
-        Only the last step changes the state, so the caller may abandon the iterator. `Store.forget` frees the
-        old rows.
+        Only the last step changes the state, so the caller may abandon the iterator. `Store.free_outdated`
+        frees the old rows.
         """
         last_applied, chunks = read_snapshot([table.schema for table in self.store.tables], data)
         keys = {table.schema.name: table.schema.key for table in self.store.tables}
@@ -184,7 +184,7 @@ class StateMachine:
             yield
         for table in self.store.tables:
             name = table.schema.name
-            self.store.outdated.append(table.exchange(contents[name], indexes.get(name, 0)))
+            self.store.outdated.append(table.replace_all(contents[name], indexes.get(name, 0)))
         self.last_applied = last_applied
         self.store.wake_all()
 

@@ -37,7 +37,7 @@ class Query(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
 class Command(msgspec.Struct, Generic[Result_co], frozen=True, tag_field="type"):
     """A request that changes the state. It must not use a clock, randomness or iteration over a set."""
 
-    def objection(self) -> str:
+    def validation_error(self) -> str:
         """Return why the command is invalid in any state and must not be proposed, or "" if it is valid."""
         return ""
 
@@ -76,6 +76,6 @@ def encoded_prefix(kind: type[AnyCommand]) -> bytes:
     return bytes([_MAP | fields]) + _encoder.encode("type") + _encoder.encode(kind.__struct_config__.tag)
 
 
-def decoder_of(kinds: Iterable[type]) -> msgspec.msgpack.Decoder[Any]:
+def make_union_decoder(kinds: Iterable[type]) -> msgspec.msgpack.Decoder[Any]:
     """Return a decoder for the union of these tagged structs. It raises msgspec.MsgspecError."""
     return msgspec.msgpack.Decoder(Union[tuple(kinds)])  # noqa: UP007 - there is no other way to write it

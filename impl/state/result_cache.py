@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 Answer = TypeVar("Answer")
 
 
-class Remembered:
+class ResultCache:
     """A least-recently-used cache of query results, each valid for one version."""
 
     def __init__(self, size: int) -> None:

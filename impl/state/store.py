@@ -20,7 +20,7 @@ from typing import Any, Generic, TypeVar
 
 from sortedcontainers import SortedDict
 
-from splitbrain.impl.state.result_cache import Remembered
+from splitbrain.impl.state.result_cache import ResultCache
 from splitbrain.impl.state.watches import Watch, Watches
 
 Row = TypeVar("Row")
@@ -75,7 +75,7 @@ class Table(Generic[Row]):
         """Return all rows, sorted by key."""
         return list(map(self._rows.__getitem__, self._rows))  # no Python code per row, unlike values()
 
-    def unsorted(self) -> Iterator[Row]:
+    def iter_unsorted(self) -> Iterator[Row]:
         """Iterate over all rows in no particular order. The table must not change meanwhile."""
         return iter(dict.values(self._rows))
 
@@ -85,7 +85,7 @@ class Table(Generic[Row]):
         row: Row | None = self._rows.get(key)
         return row
 
-    def under(self, prefix: str) -> list[Row]:
+    def rows_under(self, prefix: str) -> list[Row]:
         """Return the rows whose keys begin with `prefix`, sorted by key."""
         if self._store.seen is not None:
             self._record_read(self.watches.on_prefix, prefix)
@@ -146,7 +146,7 @@ class Table(Generic[Row]):
         else:
             self._rows[key] = row
 
-    def exchange(self, rows: dict[str, Row], index: int) -> dict[str, Row]:
+    def replace_all(self, rows: dict[str, Row], index: int) -> dict[str, Row]:
         """Replace all rows with `rows`, and return the old ones. No watch is woken."""
         before: dict[str, Row] = self._rows
         self._rows = rows if isinstance(rows, SortedDict) else SortedDict(rows)
@@ -167,14 +167,15 @@ class Store:
         self.undo: list[tuple[Table[Any], str, Any]] | None = None
         """The undo log since `begin`, as (table, key, old row), oldest first; None outside a transaction."""
         self.seen: list[Registration] | None = None
-        """The reads of the query that `look` is running; None at other times."""
-        self.remembered = Remembered(RESULT_CACHE_SIZE)
+        """The reads of the query that `run_tracked` is running; None at other times."""
+        self.result_cache = ResultCache(RESULT_CACHE_SIZE)
         """The cache of query results. A result's version is the index of the latest change that it depends
         on."""
         self.prepared: Any = None
         """The intermediate result that `LongCommand.prepare` leaves for `apply`."""
         self.outdated: list[dict[str, Any]] = []
-        """The rows of replaced tables. Freeing a million rows is slow, so `forget` does it in steps."""
+        """The rows of replaced tables. Freeing a million rows is slow, so `free_outdated` does it in
+        steps."""
         self.generation = 0
         """The number of times that a command has replaced the whole state."""
         self._tables: dict[Schema[Any], Table[Any]] = {schema: Table(schema, self) for schema in schemas}
@@ -208,7 +209,7 @@ class Store:
 
     # Watches
 
-    def look(self, query: Callable[[Store], Answer]) -> tuple[Answer, list[Registration]]:
+    def run_tracked(self, query: Callable[[Store], Answer]) -> tuple[Answer, list[Registration]]:
         """Run a query, and return its result with the watches that cover everything that it read."""
         seen: list[Registration] = []
         self.seen = seen
@@ -230,7 +231,7 @@ class Store:
         self._touch_all()
         self.wake()
 
-    def forget(self) -> Iterator[None]:
+    def free_outdated(self) -> Iterator[None]:
         """Free the rows in `outdated` in short steps."""
         while self.outdated:
             rows = self.outdated.pop()
@@ -239,14 +240,14 @@ class Store:
                     dict.popitem(rows)  # Bypass SortedDict, which would maintain its order.
                 yield
 
-    def replaced(self) -> None:
+    def mark_replaced(self) -> None:
         """Record that a command has replaced every table, which invalidates all cached results and
         watches."""
         self.generation += 1
         self._touch_all()
 
     def _touch_all(self) -> None:
-        self.remembered.clear()
+        self.result_cache.clear()
         for table in self.tables:
             table.watches.touch_all()
 

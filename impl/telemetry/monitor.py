@@ -89,7 +89,7 @@ _subscribers = _Subscribers()
 
 
 @contextlib.contextmanager
-def following(level: int, as_json: bool) -> Iterator[Subscriber]:
+def subscribe(level: int, as_json: bool) -> Iterator[Subscriber]:
     """Subscribe to the log records at `level` and above for the duration of the context."""
     handlers = logging.getLogger().handlers
     formatter = (

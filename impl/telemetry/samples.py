@@ -12,20 +12,20 @@ Key = tuple[str, tuple[str | bytes, ...]]
 class Sample:
     """The aggregate of one metric's measurements since the agent started."""
 
-    __slots__ = ("count", "least", "most", "squares", "total")
+    __slots__ = ("count", "maximum", "minimum", "squares", "total")
 
     def __init__(self) -> None:
         self.count = 0
         self.total = 0.0
         self.squares = 0.0
-        self.least = 0.0
-        self.most = 0.0
+        self.minimum = 0.0
+        self.maximum = 0.0
 
     def add(self, value: float) -> None:
-        if not self.count or value < self.least:
-            self.least = value
-        if value > self.most:
-            self.most = value
+        if not self.count or value < self.minimum:
+            self.minimum = value
+        if value > self.maximum:
+            self.maximum = value
         self.count += 1
         self.total += value
         self.squares += value * value

@@ -33,7 +33,7 @@ Pair = tuple[bytes, bytes]
 """A certificate and its key, in PEM."""
 
 
-class NoAuthority(ValueError):
+class InvalidAuthority(ValueError):
     """The CA's certificate or key is unreadable or unsupported, or they do not match."""
 
 
@@ -60,7 +60,7 @@ def make_certificate(
 ) -> Pair:
     """Issue a certificate for these DNS names and IP addresses, signed by `authority`.
 
-    `both_ways` adds the extended key usages for server and client authentication. Raises NoAuthority, or
+    `both_ways` adds the extended key usages for server and client authentication. Raises InvalidAuthority, or
     ValueError for an invalid name or address.
     """
     signer, signer_key = _load_authority(authority)
@@ -89,11 +89,11 @@ def _load_authority(
         certificate = x509.load_pem_x509_certificate(pair[0])
         key = load_pem_private_key(pair[1], password=None)
     except (ValueError, TypeError) as error:
-        raise NoAuthority(f"it cannot be read: {error}") from None
+        raise InvalidAuthority(f"it cannot be read: {error}") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey):
-        raise NoAuthority("its key is neither an RSA nor an elliptic-curve key")
+        raise InvalidAuthority("its key is neither an RSA nor an elliptic-curve key")
     if key.public_key() != certificate.public_key():
-        raise NoAuthority("the key does not match the certificate")
+        raise InvalidAuthority("the key does not match the certificate")
     return certificate, key
 
 

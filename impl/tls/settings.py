@@ -47,7 +47,7 @@ class BrokenTls(ValueError):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Door:
+class ProtocolConfig:
     """The TLS settings of one protocol: internal RPC or HTTPS."""
 
     ca_file: str = ""
@@ -69,23 +69,23 @@ class Door:
 class TlsConfig:
     """The TLS settings for internal RPC and for HTTPS."""
 
-    internal_rpc: Door = field(default_factory=Door)
+    internal_rpc: ProtocolConfig = field(default_factory=ProtocolConfig)
     verify_server_hostname: bool = False
     """Whether a server's certificate must be issued for server.DATACENTER.DOMAIN."""
-    https: Door = field(default_factory=Door)
+    https: ProtocolConfig = field(default_factory=ProtocolConfig)
 
 
 def read(take: Callable[[str, Any], Any]) -> TlsConfig:
     """Read and validate the TLS settings. `take(key, default)` returns a key's value. Raises BrokenTls."""
-    defaults = {one.name: take(f"tls.defaults.{one.name}", None) for one in fields(Door)}
+    defaults = {one.name: take(f"tls.defaults.{one.name}", None) for one in fields(ProtocolConfig)}
 
-    def read_protocol(section: str) -> Door:
+    def read_protocol(section: str) -> ProtocolConfig:
         given = {}
         for name, default in defaults.items():
             value = take(f"tls.{section}.{name}", default)
             if value is not None:
                 given[name] = value
-        made = Door(**given)
+        made = ProtocolConfig(**given)
         if made.tls_min_version not in VERSIONS:
             raise BrokenTls(f"tls.{section}.tls_min_version: {made.tls_min_version!r} is none of {_VERSIONS}")
         for suite in _cipher_suites(made):
@@ -104,7 +104,7 @@ def read(take: Callable[[str, Any], Any]) -> TlsConfig:
 _VERSIONS = ", ".join(name for name in VERSIONS if name.startswith("TLS"))
 
 
-def _cipher_suites(settings: Door) -> list[str]:
+def _cipher_suites(settings: ProtocolConfig) -> list[str]:
     return [suite.strip() for suite in settings.tls_cipher_suites.split(",") if suite.strip()]
 
 
@@ -117,9 +117,9 @@ class Contexts:
     def __init__(self, config: TlsConfig) -> None:
         """Load the certificates and build the contexts. Raises BrokenTls."""
         rpc, https = config.internal_rpc, config.https
-        self.rpc_demanded = rpc.verify_incoming
+        self.is_rpc_tls_required = rpc.verify_incoming
         """Whether incoming RPC connections must use TLS."""
-        self.names_demanded = config.verify_server_hostname
+        self.verifies_server_hostname = config.verify_server_hostname
         for section, settings in (("internal_rpc", rpc), ("https", https)):
             if settings.verify_incoming and not (settings.ca_file or settings.ca_path):
                 raise BrokenTls(
@@ -154,7 +154,7 @@ def _read_expiry(cert_file: str) -> float | None:
         return None
 
 
-def _make_server_context(settings: Door, section: str) -> ssl.SSLContext | None:
+def _make_server_context(settings: ProtocolConfig, section: str) -> ssl.SSLContext | None:
     if not (settings.cert_file and settings.key_file):
         return None
     context = _make_context(settings, section, ssl.PROTOCOL_TLS_SERVER)
@@ -163,7 +163,7 @@ def _make_server_context(settings: Door, section: str) -> ssl.SSLContext | None:
     return context
 
 
-def _make_context(settings: Door, section: str, protocol: int) -> ssl.SSLContext:
+def _make_context(settings: ProtocolConfig, section: str, protocol: int) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = VERSIONS[settings.tls_min_version]
     context.hostname_checks_common_name = False
@@ -184,7 +184,7 @@ def _make_context(settings: Door, section: str, protocol: int) -> ssl.SSLContext
     return context
 
 
-def _list_ca_files(settings: Door, section: str) -> Iterator[str]:
+def _list_ca_files(settings: ProtocolConfig, section: str) -> Iterator[str]:
     if settings.ca_file:
         yield settings.ca_file
     elif settings.ca_path:

@@ -89,45 +89,45 @@ class TlsTransport(asyncio.Transport):
 
     def __init__(self, beneath: asyncio.Transport, session: Session) -> None:
         super().__init__()
-        self.beneath = beneath
+        self.underlying = beneath
         self._session = session
 
     def flush(self) -> None:
         data = self._session.take()
-        if data and not self.beneath.is_closing():
-            self.beneath.write(data)
+        if data and not self.underlying.is_closing():
+            self.underlying.write(data)
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        if not self.beneath.is_closing():
+        if not self.underlying.is_closing():
             self._session.send(data)
             self.flush()
 
     def close(self) -> None:
-        if not self.beneath.is_closing():
+        if not self.underlying.is_closing():
             self._session.end()
             self.flush()
-            self.beneath.close()
+            self.underlying.close()
 
     def abort(self) -> None:
-        self.beneath.abort()
+        self.underlying.abort()
 
     def is_closing(self) -> bool:
-        return self.beneath.is_closing()
+        return self.underlying.is_closing()
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        return self.beneath.get_extra_info(name, default)
+        return self.underlying.get_extra_info(name, default)
 
     def get_write_buffer_size(self) -> int:
-        return self.beneath.get_write_buffer_size()
+        return self.underlying.get_write_buffer_size()
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
-        self.beneath.set_write_buffer_limits(high, low)
+        self.underlying.set_write_buffer_limits(high, low)
 
     def pause_reading(self) -> None:
-        self.beneath.pause_reading()
+        self.underlying.pause_reading()
 
     def resume_reading(self) -> None:
-        self.beneath.resume_reading()
+        self.underlying.resume_reading()
 
 
 class TlsProtocol(asyncio.Protocol):
@@ -174,7 +174,7 @@ class TlsProtocol(asyncio.Protocol):
             self._error = ConnectionError(explain(error))
             log.warning("ended the connection with %s: %s", self._peer, self._error)
             self._transport.flush()
-            self._transport.beneath.close()
+            self._transport.underlying.close()
             return
         self._transport.flush()
         if self._session.is_open and not self.opened.done():

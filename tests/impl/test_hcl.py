@@ -65,7 +65,7 @@ def test_an_error_names_its_line_and_column(text: str, error: str) -> None:
 
 def test_a_single_block_becomes_plain_and_several_become_a_list() -> None:
     text = 'ports { http = 1 }\ncheck { id = "a" }\ncheck { id = "b" }\nservices = [{ name = "c" }]'
-    assert hcl.plain(hcl.parse(text)) == {
+    assert hcl.unwrap_blocks(hcl.parse(text)) == {
         "ports": {"http": 1},
         "check": [{"id": "a"}, {"id": "b"}],
         "services": [{"name": "c"}],

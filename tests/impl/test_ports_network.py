@@ -131,8 +131,8 @@ def test_datagrams_arrive_with_their_sender_and_have_room_to_wait(runner: asynci
     async def scenario() -> None:
         network = SystemNetwork()
         here, there = DatagramCollector(), DatagramCollector()
-        sender = await network.datagrams(lambda: here, ANY_PORT)
-        receiver = await network.datagrams(lambda: there, ANY_PORT)
+        sender = await network.open_datagram_endpoint(lambda: here, ANY_PORT)
+        receiver = await network.open_datagram_endpoint(lambda: there, ANY_PORT)
         size = receiver.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF)
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as plain:
             assert size >= plain.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF)

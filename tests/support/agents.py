@@ -182,10 +182,10 @@ class CuttableNetwork:
         )
         return transport
 
-    async def datagrams(
+    async def open_datagram_endpoint(
         self, factory: Callable[[], asyncio.DatagramProtocol], address: Address
     ) -> asyncio.DatagramTransport:
-        return await self._system.datagrams(
+        return await self._system.open_datagram_endpoint(
             lambda: _LossyDatagrams(self._switch, self._host, factory()), address
         )
 

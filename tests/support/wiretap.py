@@ -39,7 +39,7 @@ class Tap:
     async def connect(self, factory: Callable[[], asyncio.Protocol], address: Address) -> asyncio.Transport:
         return await self._network.connect(self._tapped(factory, address), address)
 
-    async def datagrams(
+    async def open_datagram_endpoint(
         self, factory: Callable[[], asyncio.DatagramProtocol], address: Address
     ) -> asyncio.DatagramTransport:
-        return await self._network.datagrams(self._tapped(factory, address), address)
+        return await self._network.open_datagram_endpoint(self._tapped(factory, address), address)

@@ -421,7 +421,9 @@ class SimCluster:
         raise SetupError(f"the sim world cannot {CAPABILITIES['clients']}: connect with `cluster.connect`")
 
     def steps(self) -> Sequence[Mapping[str, Any]]:
-        return [step for one in self.watches.values() if isinstance(one, StepRecorder) for step in one.told()]
+        return [
+            step for one in self.watches.values() if isinstance(one, StepRecorder) for step in one.get_trace()
+        ]
 
     async def close(self) -> None:
         if not self._closed:
@@ -440,7 +442,7 @@ class SimCluster:
         if kind not in self.watches:
             watch = self.watches[kind] = make()
             if self._tells and isinstance(watch, StepRecorder):
-                watch.tell(self._loop.time)
+                watch.start_trace(self._loop.time)
             if isinstance(watch, Audited):
                 watch.report_to(Ledger(self._report_violation_soon))
         return self.watches[kind]

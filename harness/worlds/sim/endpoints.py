@@ -65,7 +65,7 @@ class Endpoints(asyncio.BaseEventLoop):
         host, port = local_addr or (None, 0)
         remote = None if remote_addr is None else (network.resolve(remote_addr[0]), remote_addr[1])
         protocol = protocol_factory()
-        transport = await network.datagrams(
+        transport = await network.open_datagram_endpoint(
             lambda: protocol, (_resolve_bind_address(network, host), port), remote
         )
         return transport, protocol

@@ -262,7 +262,7 @@ class ProcessNetwork:
         end, _ = await self._network.connect(self._host, factory, address)
         return end
 
-    async def datagrams(
+    async def open_datagram_endpoint(
         self,
         factory: Callable[[], asyncio.DatagramProtocol],
         address: Address,
@@ -277,6 +277,8 @@ class ProcessNetwork:
         self._host.sockets[bound[1]] = socket
         protocol.connection_made(socket)
         return socket
+
+    datagrams = open_datagram_endpoint  # users' programs may call it by the name of earlier releases
 
     def _bind(self, address: Address, taken: Mapping[int, Any]) -> Address:
         host, port = address

@@ -62,7 +62,7 @@ class Probe(asyncio.DatagramProtocol):
         self._ports = ports
         asked = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asked.set)
-        await ports.network.datagrams(lambda: self, ("0.0.0.0", DATAGRAMS))
+        await ports.network.open_datagram_endpoint(lambda: self, ("0.0.0.0", DATAGRAMS))
         await asyncio.start_server(self._echo, "", STREAMS)
         await asyncio.start_server(self._serve_client, "", CLIENTS)
         print("probe serves", flush=True)  # noqa: T201

@@ -71,7 +71,8 @@ class Ports:
     disk: ProcessDisk
     """The node's disk: `names()`, `read`, `append`, `truncate`, `remove`, `await sync`, `await replace`."""
     network: ProcessNetwork
-    """The network, for asyncio protocols: `await listen(factory, address)`, `connect` and `datagrams`."""
+    """The network, for asyncio protocols: `await listen(factory, address)`, `connect` and
+    `open_datagram_endpoint`."""
     random: random.Random
 
 
@@ -110,11 +111,11 @@ class Watch(Protocol):
 class StepRecorder(Protocol):
     """A `Watch` that can also record the protocol steps of the processes."""
 
-    def tell(self, now: Callable[[], float]) -> None:
+    def start_trace(self, now: Callable[[], float]) -> None:
         """Start recording steps. `now` returns the time in seconds."""
         ...
 
-    def told(self) -> Sequence[Mapping[str, Any]]:
+    def get_trace(self) -> Sequence[Mapping[str, Any]]:
         """Return the recorded steps, each with the fields of `harness.store.protocol_trace.Step`."""
         ...
 

@@ -31,7 +31,7 @@ from splitbrain.impl.features.acl.rows import (
     view_role,
     view_token,
 )
-from splitbrain.impl.features.catalog import InvalidChange, Named
+from splitbrain.impl.features.catalog import IndexRow, InvalidChange
 from splitbrain.impl.state import Command, Schema, Store, Unsigned
 
 
@@ -88,7 +88,7 @@ class PutToken(Command[TokenView | str], frozen=True, tag="acl-token"):
             modify_index=index,
         )
         store[TOKENS].put(index, token)
-        store[SECRETS].put(index, Named(token.secret, token.accessor))
+        store[SECRETS].put(index, IndexRow(token.secret, token.accessor))
         return token
 
 
@@ -152,7 +152,7 @@ def _update_name_index(
         raise InvalidChange(taken)
     if old_name is not None and name_key(kind, old_name) != name_key(kind, name):
         store[NAMES].remove(index, name_key(kind, old_name))
-    store[NAMES].put(index, Named(name_key(kind, name), id_))
+    store[NAMES].put(index, IndexRow(name_key(kind, name), id_))
 
 
 class PutPolicy(Command[Policy | str], frozen=True, tag="acl-policy"):

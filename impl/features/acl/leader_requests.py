@@ -46,7 +46,7 @@ from splitbrain.impl.features.acl.rows import (
     token_by_secret,
 )
 from splitbrain.impl.formats.durations import format_duration
-from splitbrain.impl.requests import Order, RequestFailed, Standing
+from splitbrain.impl.requests import LeaderRequest, RequestFailed, ServerContext
 from splitbrain.impl.state import Command, encode_command
 
 SECOND_NS = 1_000_000_000
@@ -66,7 +66,7 @@ log = logging.getLogger("agent.acl")
 Result = TypeVar("Result")
 
 
-async def _propose(server: Standing, command: Command[Result | str]) -> Result:
+async def _propose(server: ServerContext, command: Command[Result | str]) -> Result:
     """Propose a command and return its result. Raises RequestFailed if it returns an error message."""
     done: Any = await server.driver.propose(encode_command(command))
     if isinstance(done, str):
@@ -100,7 +100,7 @@ def _check_identities(
 # --- Tokens
 
 
-class SetToken(Order[TokenView], frozen=True, tag="ACL.TokenSet"):
+class SetToken(LeaderRequest[TokenView], frozen=True, tag="ACL.TokenSet"):
     """A request to create a token, or to update its mutable fields."""
 
     token: Token
@@ -110,7 +110,7 @@ class SetToken(Order[TokenView], frozen=True, tag="ACL.TokenSet"):
     """The time until a new token expires; 0 for no TTL."""
     is_new: bool = False
 
-    async def answer(self, server: Standing) -> TokenView:
+    async def answer(self, server: ServerContext) -> TokenView:
         now_ns, token = server.wall_ns(), self.token
         if self.is_new:
             _check_id("AccessorID", token.accessor)
@@ -159,7 +159,7 @@ def _check_id(name: str, id_: str) -> None:
         raise RequestFailed(f"Invalid Token: {name} - not a valid UUID")
 
 
-class CloneToken(Order[TokenView | None], frozen=True, tag="ACL.TokenClone"):
+class CloneToken(LeaderRequest[TokenView | None], frozen=True, tag="ACL.TokenClone"):
     """A request to copy a token under new ids. Returns None if the original does not exist."""
 
     cloned: str
@@ -168,7 +168,7 @@ class CloneToken(Order[TokenView | None], frozen=True, tag="ACL.TokenClone"):
     description: str = ""
     """The clone's description; empty to copy the original's."""
 
-    async def answer(self, server: Standing) -> TokenView | None:
+    async def answer(self, server: ServerContext) -> TokenView | None:
         now_ns, old = server.wall_ns(), server.driver.machine.store[TOKENS].get(self.cloned)
         if old is None or old.is_expired(now_ns):
             return None
@@ -183,12 +183,12 @@ class CloneToken(Order[TokenView | None], frozen=True, tag="ACL.TokenClone"):
         return await _propose(server, PutToken(clone, *links, is_new=True))
 
 
-class DeleteToken(Order[bool], frozen=True, tag="ACL.TokenDelete"):
+class DeleteToken(LeaderRequest[bool], frozen=True, tag="ACL.TokenDelete"):
     """A request to delete a token. Returns whether it existed."""
 
     accessor: str
 
-    async def answer(self, server: Standing) -> bool:
+    async def answer(self, server: ServerContext) -> bool:
         if not UUID.fullmatch(self.accessor):
             raise RequestFailed("Accessor ID is missing or an invalid UUID")
         if self.accessor == ANONYMOUS_ID:
@@ -198,13 +198,13 @@ class DeleteToken(Order[bool], frozen=True, tag="ACL.TokenDelete"):
         return await _propose(server, RemoveTokens((self.accessor,)))
 
 
-class BootstrapTokens(Order[TokenView], frozen=True, tag="ACL.BootstrapTokens"):
+class BootstrapTokens(LeaderRequest[TokenView], frozen=True, tag="ACL.BootstrapTokens"):
     """A request to bootstrap the ACL system by creating its first management token."""
 
     accessor: str
     secret: str
 
-    async def answer(self, server: Standing) -> TokenView:
+    async def answer(self, server: ServerContext) -> TokenView:
         if not UUID.fullmatch(self.secret):
             wrong = "string is wrong length" if len(self.secret) != 36 else "is improperly formatted"
             raise RequestFailed(f"uuid {wrong}")
@@ -233,11 +233,11 @@ class BootstrapTokens(Order[TokenView], frozen=True, tag="ACL.BootstrapTokens"):
 # --- Policies and roles
 
 
-class SetPolicy(Order[Policy], frozen=True, tag="ACL.PolicySet"):
+class SetPolicy(LeaderRequest[Policy], frozen=True, tag="ACL.PolicySet"):
     policy: Policy
     is_new: bool = False
 
-    async def answer(self, server: Standing) -> Policy:
+    async def answer(self, server: ServerContext) -> Policy:
         policy = self.policy
         _check_name("Policy", policy.name, POLICY_NAME)
         if not UUID.fullmatch(policy.id):
@@ -264,23 +264,23 @@ def _check_name(what: str, name: str, pattern: re.Pattern[str]) -> None:
         raise RequestFailed(f"Invalid {what}: invalid Name. {only}")
 
 
-class DeletePolicy(Order[bool], frozen=True, tag="ACL.PolicyDelete"):
+class DeletePolicy(LeaderRequest[bool], frozen=True, tag="ACL.PolicyDelete"):
     """A request to delete a policy. Returns whether it existed."""
 
     id: str
 
-    async def answer(self, server: Standing) -> bool:
+    async def answer(self, server: ServerContext) -> bool:
         if self.id == MANAGEMENT_ID:
             raise RequestFailed("Delete operation not permitted on the builtin global-management policy")
         return await _propose(server, RemovePolicy(self.id))
 
 
-class SetRole(Order[RoleView], frozen=True, tag="ACL.RoleSet"):
+class SetRole(LeaderRequest[RoleView], frozen=True, tag="ACL.RoleSet"):
     role: Role
     policies: tuple[Link, ...] = ()
     is_new: bool = False
 
-    async def answer(self, server: Standing) -> RoleView:
+    async def answer(self, server: ServerContext) -> RoleView:
         role = self.role
         _check_name("Role", role.name, ROLE_NAME)
         if not UUID.fullmatch(role.id):
@@ -290,12 +290,12 @@ class SetRole(Order[RoleView], frozen=True, tag="ACL.RoleSet"):
         return await _propose(server, PutRole(role, self.policies, self.is_new))
 
 
-class DeleteRole(Order[bool], frozen=True, tag="ACL.RoleDelete"):
+class DeleteRole(LeaderRequest[bool], frozen=True, tag="ACL.RoleDelete"):
     """A request to delete a role. Returns whether it existed."""
 
     id: str
 
-    async def answer(self, server: Standing) -> bool:
+    async def answer(self, server: ServerContext) -> bool:
         return await _propose(server, RemoveRole(self.id))
 
 

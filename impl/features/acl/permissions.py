@@ -78,20 +78,20 @@ def _authorize_key_list(request: kv.List | kv.ListKeys, context: AclContext) -> 
 
 def _authorize_tree_write(request: kv.DeleteTree, context: AclContext) -> None:
     if not context.authority.may_write_tree(request.prefix):
-        raise context.authority.denial(WRITE, "key", request.prefix)
+        raise context.authority.make_denial(WRITE, "key", request.prefix)
 
 
 # --- Transactions
 
 
-def denied_operations(operations: txn.Operations, context: AclContext) -> Iterator[txn.Failed]:
+def denied_operations(operations: txn.Operations, context: AclContext) -> Iterator[txn.OperationError]:
     """Yield a failure for each forbidden operation of a transaction. Forbidden reads are filtered instead."""
     registered = {(one.node, one.id): one.name for operation in operations if (one := operation.service)}
     for number, operation in enumerate(operations):
         try:
             _authorize_operation(operation, context, registered)
         except (Denied, RequestFailed) as error:
-            yield txn.Failed(number, str(error))
+            yield txn.OperationError(number, str(error))
 
 
 def _authorize_operation(
@@ -244,7 +244,7 @@ OPEN = frozenset(
         # The root certificate is public. The first request creates it, and it signs nothing.
         mesh.ConfigEntries,
         mesh.Roots,
-        mesh.Make,
+        mesh.CreateRoot,
         Execute,  # it looks up the instances with the caller's token
         # Knowing the secret is enough for these.
         acl.ResolveToken,
@@ -271,17 +271,17 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     catalog.Register: _authorize_register,
     catalog.Deregister: _authorize_deregister,
     coordinate.Get: _requires(READ, "node", lambda request: str(request.node)),
-    coordinate.Tell: _requires(WRITE, "node", lambda request: str(request.place.node)),
+    coordinate.UpdateCoordinate: _requires(WRITE, "node", lambda request: str(request.place.node)),
     coordinate.Write: _deny_all,
     sessions.Create: _requires(WRITE, "session", lambda request: str(request.session.node)),
     sessions.Destroy: _authorize_session_write,
     sessions.Renew: _authorize_session_write,
-    sessions.Allow: _deny_all,
+    sessions.EndLockDelays: _deny_all,
     prepared.Put: _authorize_query_put,
     prepared.Remove: lambda request, context: _authorize_query_change(request.id, context),
     events.Fire: _requires(WRITE, "event", lambda request: str(request.name)),
-    mesh.Begin: _deny_all,
-    cluster.Name: _deny_all,
+    mesh.PutRoot: _deny_all,
+    cluster.AssignClusterId: _deny_all,
     cluster.Get: _READS_OPERATOR,
     cluster.Configure: _WRITES_OPERATOR,
     operator.ListPeers: _READS_OPERATOR,
@@ -293,7 +293,7 @@ PERMISSIONS: Mapping[type[Any], Permission] = {
     usage.CountAll: _READS_OPERATOR,
     # A snapshot contains every token.
     **dict.fromkeys((snapshot.Take, snapshot.TakeStale), _WRITES_ACL),
-    **dict.fromkeys((snapshot.Expect, snapshot.Stage, snapshot.Discard, snapshot.Restore), _WRITES_ACL),
+    **dict.fromkeys((snapshot.CheckRestore, snapshot.Stage, snapshot.Discard, snapshot.Restore), _WRITES_ACL),
     acl.ReadToken: _READS_ACL,
     acl.ListTokens: _READS_ACL,
     acl.ReadPolicy: _READS_ACL,

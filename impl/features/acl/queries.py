@@ -103,7 +103,7 @@ class ListTokens(Query[list[TokenView]], frozen=True, tag="ACL.TokenList"):
 
     def answer(self, store: Store) -> tuple[int, list[TokenView]]:
         return store[TOKENS].index, [
-            view_token(store, token) for token in store[TOKENS].under("") if self._matches(token)
+            view_token(store, token) for token in store[TOKENS].rows_under("") if self._matches(token)
         ]
 
     def _matches(self, token: Token) -> bool:
@@ -125,7 +125,7 @@ class ReadPolicy(Query[Policy | None], frozen=True, tag="ACL.PolicyRead"):
 
 class ListPolicies(Query[list[Policy]], frozen=True, tag="ACL.PolicyList"):
     def answer(self, store: Store) -> tuple[int, list[Policy]]:
-        return store[POLICIES].index, store[POLICIES].under("")
+        return store[POLICIES].index, store[POLICIES].rows_under("")
 
 
 class ReadRole(Query[RoleView | None], frozen=True, tag="ACL.RoleRead"):
@@ -145,7 +145,7 @@ class ListRoles(Query[list[RoleView]], frozen=True, tag="ACL.RoleList"):
     policy: str = ""
 
     def answer(self, store: Store) -> tuple[int, list[RoleView]]:
-        found: list[Role] = store[ROLES].under("")
+        found: list[Role] = store[ROLES].rows_under("")
         wanted = [role for role in found if self.policy in ("", *role.policies)]
         return _roles_index(store), [view_role(store, role) for role in wanted]
 

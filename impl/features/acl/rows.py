@@ -12,7 +12,7 @@ from operator import attrgetter
 import msgspec
 
 from splitbrain.impl.features import integrity
-from splitbrain.impl.features.catalog import Named
+from splitbrain.impl.features.catalog import IndexRow
 from splitbrain.impl.state import Schema, Store
 
 MANAGEMENT_ID = "00000000-0000-0000-0000-000000000001"
@@ -131,11 +131,11 @@ class Bootstrap(msgspec.Struct, frozen=True, array_like=True):
 
 
 TOKENS = Schema("acl-tokens", Token, attrgetter("accessor"))
-SECRETS = Schema("acl-secrets", Named, attrgetter("key"), watched=False)
+SECRETS = Schema("acl-secrets", IndexRow, attrgetter("key"), watched=False)
 """A token's accessor id, by its secret."""
 POLICIES = Schema("acl-policies", Policy, attrgetter("id"))
 ROLES = Schema("acl-roles", Role, attrgetter("id"))
-NAMES = Schema("acl-names", Named, attrgetter("key"))
+NAMES = Schema("acl-names", IndexRow, attrgetter("key"))
 """The id of a policy or a role, by its name (`name_key`)."""
 BOOTSTRAP = Schema("acl-bootstrap", Bootstrap, lambda row: "", watched=False)
 
@@ -195,9 +195,9 @@ def view_role(store: Store, role: Role) -> RoleView:
 
 
 def _expected_indexes(rows_of: integrity.RowsOf) -> integrity.ExpectedIndexes:
-    yield SECRETS, [Named(one.secret, one.accessor) for one in rows_of(TOKENS).values()]
-    policies = [Named(name_key("policy", one.name), one.id) for one in rows_of(POLICIES).values()]
-    yield NAMES, policies + [Named(name_key("role", one.name), one.id) for one in rows_of(ROLES).values()]
+    yield SECRETS, [IndexRow(one.secret, one.accessor) for one in rows_of(TOKENS).values()]
+    policies = [IndexRow(name_key("policy", one.name), one.id) for one in rows_of(POLICIES).values()]
+    yield NAMES, policies + [IndexRow(name_key("role", one.name), one.id) for one in rows_of(ROLES).values()]
 
 
 integrity.MORE_INDEXES.append(_expected_indexes)

@@ -14,16 +14,22 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from splitbrain.impl import records
-from splitbrain.impl.acl.authority import Authority, Denied
+from splitbrain.impl.acl.authority import Authorizer, Denied
 from splitbrain.impl.acl.policy import Access
 from splitbrain.impl.features import catalog, coordinate, health, kv, mesh, near, sessions, txn, usage
 from splitbrain.impl.features.acl import queries as acl
 from splitbrain.impl.features.acl.rows import HIDDEN, TokenView
 from splitbrain.impl.features.catalog import Check, Instance, Node, Service
-from splitbrain.impl.features.catalog.queries import Everything, ListNodes, ListServices, Place, Proxies
+from splitbrain.impl.features.catalog.queries import (
+    AddressOwner,
+    ListNodes,
+    ListServices,
+    NodeContents,
+    Proxies,
+)
 from splitbrain.impl.features.cluster import Get as GetAutopilot
 from splitbrain.impl.features.query import rows as prepared
-from splitbrain.impl.features.query.execution import FindHere, FindThere, Found, Resolve
+from splitbrain.impl.features.query.execution import ExecuteLocal, ExecuteRemote, ExecuteResult, Resolve
 from splitbrain.impl.features.query.rows import PreparedQuery
 from splitbrain.impl.state import Query, Store
 
@@ -35,7 +41,7 @@ Row = TypeVar("Row")
 class AclContext(NamedTuple):
     """The inputs of an ACL decision: the caller's permissions, the state, and the time."""
 
-    authority: Authority
+    authority: Authorizer
     store: Store
     now_ns: int
     """The wall-clock time in nanoseconds since the Unix epoch."""
@@ -52,7 +58,7 @@ def _filter_rows(rows: Sequence[Row], may: Callable[[Row], bool]) -> tuple[list[
     return left, len(left) < len(rows)
 
 
-def _single_filter(may: Callable[[Authority, Any], bool]) -> Callable[[Any, AclContext], Filtered]:
+def _single_filter(may: Callable[[Authorizer, Any], bool]) -> Callable[[Any, AclContext], Filtered]:
     """Return a filter that replaces a single result with None unless `may` allows it."""
 
     def filter_result(result: Any, context: AclContext) -> Filtered:
@@ -62,7 +68,7 @@ def _single_filter(may: Callable[[Authority, Any], bool]) -> Callable[[Any, AclC
     return filter_result
 
 
-def _list_filter(may: Callable[[Authority, Any], bool]) -> Callable[[Any, AclContext], Filtered]:
+def _list_filter(may: Callable[[Authorizer, Any], bool]) -> Callable[[Any, AclContext], Filtered]:
     def filter_result(result: Any, context: AclContext) -> Filtered:
         left, filtered = _filter_rows(result, lambda row: may(context.authority, row))
         return (tuple(left) if isinstance(result, tuple) else left), filtered
@@ -73,28 +79,28 @@ def _list_filter(may: Callable[[Authority, Any], bool]) -> Callable[[Any, AclCon
 # --- Read permissions for each kind of row
 
 
-def _can_read_pair(authority: Authority, pair: kv.Pair) -> bool:
+def _can_read_pair(authority: Authorizer, pair: kv.Pair) -> bool:
     return authority.may(READ, "key", pair.key)
 
 
-def _can_read_node(authority: Authority, node: Node) -> bool:
+def _can_read_node(authority: Authorizer, node: Node) -> bool:
     return authority.may(READ, "node", node.name)
 
 
-def _can_read_instance(authority: Authority, one: Instance) -> bool:
+def _can_read_instance(authority: Authorizer, one: Instance) -> bool:
     return _can_read_node(authority, one.node) and authority.may(READ, "service", one.service.name)
 
 
-def _can_read_check(authority: Authority, check: Check) -> bool:
+def _can_read_check(authority: Authorizer, check: Check) -> bool:
     of_service = not check.service_name or authority.may(READ, "service", check.service_name)
     return of_service and authority.may(READ, "node", check.node)
 
 
-def _can_read_session(authority: Authority, session: sessions.Session) -> bool:
+def _can_read_session(authority: Authorizer, session: sessions.Session) -> bool:
     return authority.may(READ, "session", session.node)
 
 
-def _can_read_coordinate(authority: Authority, place: records.Place) -> bool:
+def _can_read_coordinate(authority: Authorizer, place: records.NodeCoordinate) -> bool:
     return authority.may(READ, "node", place.node)
 
 
@@ -106,7 +112,7 @@ def _filter_services(result: Mapping[str, list[str]], context: AclContext) -> Fi
     return left, len(left) < len(result)
 
 
-def _filter_node_services(result: Everything | None, context: AclContext) -> Filtered:
+def _filter_node_services(result: NodeContents | None, context: AclContext) -> Filtered:
     if result is None:
         return None, False
     if not _can_read_node(context.authority, result.node):
@@ -119,10 +125,10 @@ def _filter_node_services(result: Everything | None, context: AclContext) -> Fil
     checks, fewer_checks = _filter_rows(
         result.checks, lambda check: _can_read_check(context.authority, check)
     )
-    return Everything(result.node, tuple(services), tuple(checks)), fewer_services or fewer_checks
+    return NodeContents(result.node, tuple(services), tuple(checks)), fewer_services or fewer_checks
 
 
-def _filter_address_lookup(result: Place | None, context: AclContext) -> Filtered:
+def _filter_address_lookup(result: AddressOwner | None, context: AclContext) -> Filtered:
     hidden = result is not None and not context.authority.may(READ, result.kind, result.name)
     return (None if hidden else result), hidden
 
@@ -143,7 +149,7 @@ def filter_outcome(result: txn.Outcome, context: AclContext) -> Filtered:
     return msgspec.structs.replace(result, pairs=pairs, rows=rows), filtered
 
 
-def _can_read_txn_row(authority: Authority, row: txn.Found) -> bool:
+def _can_read_txn_row(authority: Authorizer, row: txn.CatalogResult) -> bool:
     if row.node is not None:
         return _can_read_node(authority, row.node)
     if row.service is not None:
@@ -217,9 +223,9 @@ FILTERS: Mapping[type[Query[Any]], Callable[[Any, AclContext], Filtered]] = {
     ListServices: _filter_services,
     catalog.Instances: _list_filter(_can_read_instance),
     Proxies: _list_filter(_can_read_instance),
-    catalog.OnNode: _filter_node_services,
-    catalog.AtAddress: _filter_address_lookup,
-    health.InState: _list_filter(_can_read_check),
+    catalog.GetNodeContents: _filter_node_services,
+    catalog.FindByAddress: _filter_address_lookup,
+    health.ListChecksInState: _list_filter(_can_read_check),
     coordinate.Get: _filter_nothing,
     coordinate.List: _list_filter(_can_read_coordinate),
     near.Distances: _filter_nothing,
@@ -252,7 +258,7 @@ def _list_visible_keys(asked: kv.ListKeys, context: AclContext) -> tuple[int, li
     return index, kv.truncate_keys([pair.key for pair in left], asked.prefix, asked.separator), filtered
 
 
-def _find_visible_locally(asked: FindHere, context: AclContext) -> tuple[int, Found | None, bool]:
+def _find_visible_locally(asked: ExecuteLocal, context: AclContext) -> tuple[int, ExecuteResult | None, bool]:
     all_of_them = msgspec.structs.replace(asked, asked=msgspec.structs.replace(asked.asked, limit=0))
     index, found = all_of_them.answer(context.store)
     if found is None:
@@ -262,7 +268,7 @@ def _find_visible_locally(asked: FindHere, context: AclContext) -> tuple[int, Fo
 
 
 def _find_visible_for_failover(
-    asked: FindThere, context: AclContext
+    asked: ExecuteRemote, context: AclContext
 ) -> tuple[int, tuple[Instance, ...], bool]:
     index, found = msgspec.structs.replace(asked, limit=0).answer(context.store)
     return index, *_filter_instances(found, asked.limit, context)
@@ -277,8 +283,8 @@ def _filter_instances(
 
 EVALUATORS: Mapping[type[Query[Any]], Callable[[Any, AclContext], tuple[int, Any, bool]]] = {
     kv.ListKeys: _list_visible_keys,
-    FindHere: _find_visible_locally,
-    FindThere: _find_visible_for_failover,
+    ExecuteLocal: _find_visible_locally,
+    ExecuteRemote: _find_visible_for_failover,
 }
 
 

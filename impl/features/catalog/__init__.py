@@ -35,12 +35,12 @@ from splitbrain.impl.features.catalog.changes import (
 )
 from splitbrain.impl.features.catalog.members import SERVERS, agent_node, register_members
 from splitbrain.impl.features.catalog.queries import (
-    AtAddress,
+    FindByAddress,
+    GetNodeContents,
     Instance,
     Instances,
     ListNodes,
     ListServices,
-    OnNode,
     Proxies,
 )
 from splitbrain.impl.features.catalog.request_bodies import (
@@ -68,7 +68,7 @@ from splitbrain.impl.features.catalog.rows import (
     SERVICE_IDS,
     SERVICES,
     VERSIONS,
-    Named,
+    IndexRow,
     Node,
     get_check,
     get_service,
@@ -96,17 +96,17 @@ __all__ = [
     "VERSIONS",
     "WARNING",
     "AddressBody",
-    "AtAddress",
     "Check",
     "CheckBody",
     "Deregister",
+    "FindByAddress",
+    "GetNodeContents",
+    "IndexRow",
     "Instance",
     "Instances",
     "InvalidChange",
-    "Named",
     "Node",
     "NodeBody",
-    "OnNode",
     "Proxies",
     "Register",
     "Service",
@@ -135,7 +135,7 @@ __all__ = [
 
 FEATURE = Feature(
     tables=(NODES, NODE_IDS, SERVICES, SERVICE_IDS, CHECKS, CHECK_IDS, VERSIONS),
-    queries=(ListNodes, ListServices, Instances, Proxies, OnNode, AtAddress),
+    queries=(ListNodes, ListServices, Instances, Proxies, GetNodeContents, FindByAddress),
     commands=(Register, Deregister),
     routes={**request_bodies.ROUTES, **responses.ROUTES},
     duties=(register_members,),

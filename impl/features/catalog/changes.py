@@ -20,7 +20,7 @@ from splitbrain.impl.features.catalog.rows import (
     SERVICE_IDS,
     SERVICES,
     VERSIONS,
-    Named,
+    IndexRow,
     Node,
     Version,
     checks_on_node,
@@ -105,7 +105,7 @@ def put_node(store: Store, index: int, new: Node) -> None:
     created = index if old is None else old.create_index
     store[NODES].put(index, msgspec.structs.replace(new, create_index=created, modify_index=index))
     if new.id:
-        store[NODE_IDS].put(index, Named(new.id, new.name.lower()))
+        store[NODE_IDS].put(index, IndexRow(new.id, new.name.lower()))
     _bump_versions(store, index, ALL_NODES)
     _bump_node_versions(store, index, new.name)
 
@@ -129,9 +129,9 @@ def put_service(store: Store, index: int, new: Service) -> None:
             _remove_instance(store, index, old)
     created = index if old is None else old.create_index
     store[SERVICES].put(index, msgspec.structs.replace(new, create_index=created, modify_index=index))
-    store[SERVICE_IDS].put(index, Named(join_key(new.node.lower(), new.id.lower()), new.name.lower()))
+    store[SERVICE_IDS].put(index, IndexRow(join_key(new.node.lower(), new.id.lower()), new.name.lower()))
     _bump_versions(store, index, ALL_SERVICES, f"service/{new.name.lower()}", f"node/{new.node.lower()}")
-    for one in store[CHECKS].under(join_key(new.node.lower(), new.id.lower(), "")):
+    for one in store[CHECKS].rows_under(join_key(new.node.lower(), new.id.lower(), "")):
         put_check(store, index, one)  # refresh its copy of the service's name and tags
 
 
@@ -158,7 +158,7 @@ def put_check(store: Store, index: int, new: Check) -> None:
             _bump_check_versions(store, index, old)
     created = index if old is None else old.create_index
     store[CHECKS].put(index, msgspec.structs.replace(new, create_index=created, modify_index=index))
-    store[CHECK_IDS].put(index, Named(join_key(new.node.lower(), new.id.lower()), new.service_id.lower()))
+    store[CHECK_IDS].put(index, IndexRow(join_key(new.node.lower(), new.id.lower()), new.service_id.lower()))
     _bump_check_versions(store, index, new)
 
 
@@ -191,7 +191,7 @@ def remove_service(store: Store, index: int, node: str, id_: str) -> None:
     old = get_service(store, node, id_)
     if old is None:
         return
-    for one in store[CHECKS].under(join_key(node.lower(), id_.lower(), "")):
+    for one in store[CHECKS].rows_under(join_key(node.lower(), id_.lower(), "")):
         remove_check(store, index, node, one.id)
     _remove_instance(store, index, old)
     store[SERVICE_IDS].remove(index, join_key(node.lower(), id_.lower()))
@@ -203,7 +203,7 @@ def _remove_instance(store: Store, index: int, old: Service) -> None:
     name = old.name.lower()
     store[SERVICES].remove(index, SERVICES.key(old))
     _bump_versions(store, index, ALL_SERVICES)
-    if store[SERVICES].under(join_key(name, "")):
+    if store[SERVICES].rows_under(join_key(name, "")):
         _bump_versions(store, index, f"service/{name}")
     else:
         _drop_version(store, index, f"service/{name}")
@@ -239,7 +239,7 @@ class Register(Command[str], frozen=True, tag="register"):
     skip_node_update: bool = False
     """Whether to leave an existing node unchanged."""
 
-    def objection(self) -> str:
+    def validation_error(self) -> str:
         rows: tuple[Service | Check, ...] = (*self.services, *self.checks)
         return TOO_DEEP if any(map(is_too_deep, rows)) else ""
 

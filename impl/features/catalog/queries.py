@@ -38,7 +38,7 @@ class Instance(msgspec.Struct, frozen=True, dict=True):
         return {}
 
 
-class Everything(msgspec.Struct, frozen=True):
+class NodeContents(msgspec.Struct, frozen=True):
     """A node with all its services and checks."""
 
     node: Node
@@ -60,7 +60,7 @@ class ListServices(Query[dict[str, list[str]]], frozen=True, tag="Catalog.ListSe
         if self.node_meta:
             return max(get_version(store, ALL_SERVICES), get_version(store, ALL_NODES)), self._find(store)
         index = get_version(store, ALL_SERVICES)
-        return index, store.remembered.get(ALL_SERVICES, index, lambda: self._find(store))
+        return index, store.result_cache.get(ALL_SERVICES, index, lambda: self._find(store))
 
     def _find(self, store: Store) -> dict[str, list[str]]:
         found: dict[str, dict[str, None]] = {}
@@ -82,18 +82,18 @@ class Instances(Query[tuple[Instance, ...]], frozen=True, tag="Health.ServiceNod
     def answer(self, store: Store) -> tuple[int, tuple[Instance, ...]]:
         name = f"service/{self.name.lower()}"
         index = get_version(store, name)
-        return index, store.remembered.get(name, index, lambda: self._find(store))
+        return index, store.result_cache.get(name, index, lambda: self._find(store))
 
     def _find(self, store: Store) -> tuple[Instance, ...]:
-        found = store[SERVICES].under(join_key(self.name.lower(), ""))
+        found = store[SERVICES].rows_under(join_key(self.name.lower(), ""))
         return tuple(_build_instance(store, one) for one in found)  # immutable, so it can be cached
 
 
 def _build_instance(store: Store, one: Service) -> Instance:
     node = store[NODES].get(one.node.lower())
     assert node is not None
-    of_the_node = store[CHECKS].under(join_key(one.node.lower(), "", ""))
-    own = store[CHECKS].under(join_key(one.node.lower(), one.id.lower(), ""))
+    of_the_node = store[CHECKS].rows_under(join_key(one.node.lower(), "", ""))
+    own = store[CHECKS].rows_under(join_key(one.node.lower(), one.id.lower(), ""))
     return Instance(node, one, (*of_the_node, *own))
 
 
@@ -118,34 +118,34 @@ def _get_field(given: Mapping[str, Any], name: str) -> Any:
     return next((value for key, value in given.items() if key.lower().replace("_", "") == name), None)
 
 
-class OnNode(Query[Everything | None], frozen=True, tag="Catalog.NodeServices"):
+class GetNodeContents(Query[NodeContents | None], frozen=True, tag="Catalog.NodeServices"):
     name: str
 
-    def answer(self, store: Store) -> tuple[int, Everything | None]:
+    def answer(self, store: Store) -> tuple[int, NodeContents | None]:
         index = get_version(store, f"node/{self.name.lower()}")
         node = store[NODES].get(self.name.lower())
         if node is None:
             return index, None
         on_it = tuple(services_on_node(store, self.name))
-        return index, Everything(node, on_it, tuple(checks_on_node(store, self.name)))
+        return index, NodeContents(node, on_it, tuple(checks_on_node(store, self.name)))
 
 
-class Place(msgspec.Struct, frozen=True):
+class AddressOwner(msgspec.Struct, frozen=True):
     kind: Literal["node", "service"]
     name: str
 
 
-class AtAddress(Query[Place | None], frozen=True, tag="Catalog.AtAddress"):
+class FindByAddress(Query[AddressOwner | None], frozen=True, tag="Catalog.AtAddress"):
     """A query for the node with an address, or else for a service with it."""
 
     address: str
 
-    def answer(self, store: Store) -> tuple[int, Place | None]:
+    def answer(self, store: Store) -> tuple[int, AddressOwner | None]:
         index = max(get_version(store, ALL_NODES), get_version(store, ALL_SERVICES))
         for node in store[NODES]:
             if node.address == self.address:
-                return index, Place("node", node.name)
+                return index, AddressOwner("node", node.name)
         for one in store[SERVICES]:
             if one.address == self.address:
-                return index, Place("service", one.name)
+                return index, AddressOwner("service", one.name)
         return index, None

@@ -9,11 +9,11 @@ from typing import Any
 import msgspec
 
 from splitbrain.impl.features.catalog.queries import (
+    GetNodeContents,
     Instance,
     Instances,
     ListNodes,
     ListServices,
-    OnNode,
     Proxies,
 )
 from splitbrain.impl.features.catalog.rows import Node
@@ -181,7 +181,7 @@ async def _instances_response(exchange: Exchange, reply: Reply[tuple[Instance, .
 
 
 async def _get_node(exchange: Exchange) -> Response:
-    reply = await exchange.request(OnNode(name_in_path(exchange, "node")))
+    reply = await exchange.request(GetNodeContents(name_in_path(exchange, "node")))
     found = reply.result
     if found is None:
         return exchange.json(None, *query_headers(reply))
@@ -194,7 +194,7 @@ async def _get_node(exchange: Exchange) -> Response:
 
 
 async def _list_node_services(exchange: Exchange) -> Response:
-    reply = await exchange.request(OnNode(name_in_path(exchange, "node")))
+    reply = await exchange.request(GetNodeContents(name_in_path(exchange, "node")))
     found = reply.result
     if found is None:
         return exchange.json({"Node": None, "Services": None}, *query_headers(reply))

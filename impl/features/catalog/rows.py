@@ -24,7 +24,7 @@ class Node(msgspec.Struct, frozen=True, array_like=True):
     modify_index: int = 0
 
 
-class Named(msgspec.Struct, frozen=True, array_like=True):
+class IndexRow(msgspec.Struct, frozen=True, array_like=True):
     """A row of a secondary index: it maps `key` to the `name` under which another table has the row."""
 
     key: str
@@ -59,14 +59,14 @@ def join_key(*parts: str) -> str:
 
 
 NODES = Schema("nodes", Node, lambda node: node.name.lower(), watched=False)
-NODE_IDS = Schema("node-ids", Named, attrgetter("key"), watched=False)
+NODE_IDS = Schema("node-ids", IndexRow, attrgetter("key"), watched=False)
 SERVICES = Schema(
     "services",
     Service,
     lambda one: join_key(one.name.lower(), one.node.lower(), one.id.lower()),
     watched=False,
 )
-SERVICE_IDS = Schema("service-ids", Named, attrgetter("key"), watched=False)
+SERVICE_IDS = Schema("service-ids", IndexRow, attrgetter("key"), watched=False)
 """A service's name, by its node and its id."""
 CHECKS = Schema(
     "checks",
@@ -74,7 +74,7 @@ CHECKS = Schema(
     lambda one: join_key(one.node.lower(), one.service_id.lower(), one.id.lower()),
     watched=False,
 )
-CHECK_IDS = Schema("check-ids", Named, attrgetter("key"), watched=False)
+CHECK_IDS = Schema("check-ids", IndexRow, attrgetter("key"), watched=False)
 """The id of a check's service, by the check's node and id."""
 VERSIONS = Schema("catalog-versions", Version, attrgetter("key"))
 
@@ -94,13 +94,13 @@ def get_service(store: Store, node: str, id_: str) -> Service | None:
 
 
 def services_on_node(store: Store, node: str) -> list[Service]:
-    ids = [row.key.partition("\0")[2] for row in store[SERVICE_IDS].under(join_key(node.lower(), ""))]
+    ids = [row.key.partition("\0")[2] for row in store[SERVICE_IDS].rows_under(join_key(node.lower(), ""))]
     return [one for id_ in ids if (one := get_service(store, node, id_)) is not None]
 
 
 def checks_on_node(store: Store, node: str) -> list[Check]:
     """Return a node's own checks and those of its services."""
-    return store[CHECKS].under(join_key(node.lower(), ""))
+    return store[CHECKS].rows_under(join_key(node.lower(), ""))
 
 
 def get_check(store: Store, node: str, id_: str) -> Check | None:

@@ -6,12 +6,12 @@
 
 from splitbrain.impl.features.feature import Feature
 from splitbrain.impl.features.query.api import ROUTES
-from splitbrain.impl.features.query.execution import Execute, FindHere, FindThere, Resolve
+from splitbrain.impl.features.query.execution import Execute, ExecuteLocal, ExecuteRemote, Resolve
 from splitbrain.impl.features.query.rows import KEYS, QUERIES, Get, List, Put, Remove
 
 FEATURE = Feature(
     tables=(QUERIES, KEYS),
-    queries=(Get, List, Resolve, FindHere, FindThere, Execute),
+    queries=(Get, List, Resolve, ExecuteLocal, ExecuteRemote, Execute),
     commands=(Put, Remove),
     routes=ROUTES,
 )

@@ -9,7 +9,7 @@ import msgspec
 
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Instance
-from splitbrain.impl.features.query.execution import Asked, Execute, Found, Resolve
+from splitbrain.impl.features.query.execution import Execute, ExecuteParameters, ExecuteResult, Resolve
 from splitbrain.impl.features.query.rows import Get, List, PreparedQuery, Put, Remove, validation_error
 from splitbrain.impl.http import body
 from splitbrain.impl.http.exchange import Exchange, Route, query_headers
@@ -76,7 +76,7 @@ async def _execute(exchange: Exchange, name: str) -> Response:
         raise RequestFailed(f"Bad limit: {limit!r} is not a number")
     near = parameters.get("near", "")
     node = agent.config.node_name if exchange.datacenter == agent.config.datacenter else ""
-    asked = Asked(name, node, _client_address(exchange), agent.new_id(), near, int(limit))
+    asked = ExecuteParameters(name, node, _client_address(exchange), agent.new_id(), near, int(limit))
     here = msgspec.structs.replace(exchange.options, datacenter="", min_index=0)
     reply = (await exchange.request(Execute(asked, here), at_once=True)).result
     if reply.result is None:
@@ -94,7 +94,7 @@ def _client_address(exchange: Exchange) -> str:
         return exchange.client
 
 
-def _result_json(exchange: Exchange, found: Found) -> dict[str, Any]:
+def _result_json(exchange: Exchange, found: ExecuteResult) -> dict[str, Any]:
     def instance_json(one: Instance) -> dict[str, Any]:
         return {
             "Node": {**catalog.node_json(exchange, one.node), "Datacenter": found.datacenter},

@@ -21,8 +21,8 @@ import msgspec
 from splitbrain.impl.features import catalog
 from splitbrain.impl.features.catalog import Instance
 from splitbrain.impl.features.near import distances_from
-from splitbrain.impl.features.query.rows import PreparedQuery, Wanted, resolve
-from splitbrain.impl.requests import Inquiry, Options, Reply, RequestFailed, Standing
+from splitbrain.impl.features.query.rows import PreparedQuery, ServiceQuery, resolve
+from splitbrain.impl.requests import Options, Reply, RequestFailed, ServerContext, ServerRequest
 from splitbrain.impl.state import Query, Store
 
 FAILOVER_TIMEOUT_SECONDS = 2.0
@@ -33,7 +33,7 @@ NEAR_SEARCH_LIMIT = 10
 log = logging.getLogger("agent.prepared_query")
 
 
-class Asked(msgspec.Struct, frozen=True):
+class ExecuteParameters(msgspec.Struct, frozen=True):
     """The parameters of one execution of a prepared query."""
 
     name: str
@@ -49,7 +49,7 @@ class Asked(msgspec.Struct, frozen=True):
     limit: int = 0
 
 
-class Found(msgspec.Struct, frozen=True):
+class ExecuteResult(msgspec.Struct, frozen=True):
     """The result of executing a prepared query."""
 
     query: PreparedQuery
@@ -72,12 +72,12 @@ class Resolve(Query[PreparedQuery | None], frozen=True, tag="PreparedQuery.Expla
             raise RequestFailed(str(error)) from None
 
 
-class FindHere(Query[Found | None], frozen=True, tag="PreparedQuery.ExecuteHere"):
+class ExecuteLocal(Query[ExecuteResult | None], frozen=True, tag="PreparedQuery.ExecuteHere"):
     """A query that executes a prepared query in this datacenter, without failover."""
 
-    asked: Asked
+    asked: ExecuteParameters
 
-    def answer(self, store: Store) -> tuple[int, Found | None]:
+    def answer(self, store: Store) -> tuple[int, ExecuteResult | None]:
         asked = self.asked
         _, query = Resolve(asked.name).answer(store)
         if query is None:
@@ -86,13 +86,13 @@ class FindHere(Query[Found | None], frozen=True, tag="PreparedQuery.ExecuteHere"
         near = _resolve_near(store, asked, query)
         instances = _sort_by_distance(store, near, instances) if near else instances
         redacted = msgspec.structs.replace(query, token="")  # any peer on the server port may send this query
-        return 0, Found(redacted, tuple(instances[: asked.limit] if asked.limit > 0 else instances))
+        return 0, ExecuteResult(redacted, tuple(instances[: asked.limit] if asked.limit > 0 else instances))
 
 
-class FindThere(Query[tuple[Instance, ...]], frozen=True, tag="PreparedQuery.ExecuteRemote"):
+class ExecuteRemote(Query[tuple[Instance, ...]], frozen=True, tag="PreparedQuery.ExecuteRemote"):
     """A query that finds instances on behalf of another datacenter, whose prepared query failed over."""
 
-    wanted: Wanted
+    wanted: ServiceQuery
     chance: str
     limit: int
 
@@ -101,7 +101,7 @@ class FindThere(Query[tuple[Instance, ...]], frozen=True, tag="PreparedQuery.Exe
         return 0, tuple(instances[: self.limit] if self.limit > 0 else instances)
 
 
-def find_instances(store: Store, wanted: Wanted, seed: str) -> list[Instance]:
+def find_instances(store: Store, wanted: ServiceQuery, seed: str) -> list[Instance]:
     """Return the healthy instances that match `wanted`, shuffled with `seed`."""
     ignored = wanted.ignore_check_ids or ()
     bad = (catalog.CRITICAL, catalog.WARNING) if wanted.only_passing else (catalog.CRITICAL,)
@@ -128,7 +128,7 @@ def _has_meta(meta: Mapping[str, str], wanted: Mapping[str, str] | None) -> bool
     return meta.items() >= (wanted or {}).items()
 
 
-def _resolve_near(store: Store, asked: Asked, query: PreparedQuery) -> str:
+def _resolve_near(store: Store, asked: ExecuteParameters, query: PreparedQuery) -> str:
     near = asked.near or query.service.near
     if near == "_agent":
         return asked.agent
@@ -149,33 +149,36 @@ def _sort_by_distance(store: Store, near: str, instances: list[Instance]) -> lis
     return instances
 
 
-class Execute(Inquiry[Reply[Found | None]], frozen=True, tag="PreparedQuery.Execute"):
+class Execute(ServerRequest[Reply[ExecuteResult | None]], frozen=True, tag="PreparedQuery.Execute"):
     """A request to execute a prepared query, with failover. The result is None if the query does not
     exist."""
 
-    asked: Asked
+    asked: ExecuteParameters
     options: Options
     """The consistency mode and token for the local and the remote lookups."""
 
-    async def answer(self, server: Standing) -> Reply[Found | None]:
-        reply = await server.request(FindHere(self.asked), self.options)
+    async def answer(self, server: ServerContext) -> Reply[ExecuteResult | None]:
+        reply = await server.request(ExecuteLocal(self.asked), self.options)
         if reply.result is None:
             return reply
         found = msgspec.structs.replace(reply.result, datacenter=server.identity().datacenter)
         if not found.instances:
             _, own = Resolve(self.asked.name).answer(server.driver.machine.store)
             options = self.options
-            if own is not None and own.token:  # `FindHere` strips the token, so read it from the local state
+            # `ExecuteLocal` strips the token, so read it from the local state.
+            if own is not None and own.token:
                 options = msgspec.structs.replace(options, token=own.token)
             found = await fail_over(server, found, self.asked, options)
         return msgspec.structs.replace(reply, result=found)
 
 
-async def fail_over(server: Standing, found: Found, asked: Asked, options: Options) -> Found:
+async def fail_over(
+    server: ServerContext, found: ExecuteResult, asked: ExecuteParameters, options: Options
+) -> ExecuteResult:
     """Try the query's failover datacenters in turn, and return the first result that has instances, if
     any."""
     failover, known = found.query.service.failover, server.datacenters()
-    request = FindThere(found.query.service, asked.chance, asked.limit)
+    request = ExecuteRemote(found.query.service, asked.chance, asked.limit)
     for datacenter in set(failover.listed_datacenters) - {*known, found.datacenter}:
         log.warning("%s: unknown datacenter %s", found.query.name, datacenter)
     for datacenter in _failover_order(known, failover.nearest_n, failover.listed_datacenters):

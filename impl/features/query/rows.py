@@ -9,7 +9,7 @@ from operator import attrgetter
 import msgspec
 
 from splitbrain.impl.features import sessions
-from splitbrain.impl.features.catalog import Named
+from splitbrain.impl.features.catalog import IndexRow
 from splitbrain.impl.features.query import templates
 from splitbrain.impl.features.query.templates import Template
 from splitbrain.impl.features.sessions import SESSIONS, Session
@@ -46,7 +46,7 @@ class Failover(msgspec.Struct, frozen=True, rename="pascal"):
         return self.datacenters or tuple(target.datacenter for target in self.targets or ())
 
 
-class Wanted(msgspec.Struct, frozen=True, rename="pascal"):
+class ServiceQuery(msgspec.Struct, frozen=True, rename="pascal"):
     """The service that a prepared query looks up, and the filters for its instances."""
 
     service: str = ""
@@ -74,7 +74,7 @@ class PreparedQuery(msgspec.Struct, frozen=True, rename="pascal"):
     """The id of a session whose end deletes the query; empty for none."""
     token: str = ""
     template: Template = Template()
-    service: Wanted = Wanted()
+    service: ServiceQuery = ServiceQuery()
     dns: Dns = msgspec.field(name="DNS", default=Dns())
     create_index: int = 0
     modify_index: int = 0
@@ -88,7 +88,7 @@ class PreparedQuery(msgspec.Struct, frozen=True, rename="pascal"):
 
 
 QUERIES = Schema("prepared-queries", PreparedQuery, attrgetter("id"))
-KEYS = Schema("prepared-query-keys", Named, attrgetter("key"), watched=False)
+KEYS = Schema("prepared-query-keys", IndexRow, attrgetter("key"), watched=False)
 """The index of query ids by name, by template prefix, and by session."""
 
 
@@ -194,7 +194,7 @@ class Put(Command[str], frozen=True, tag="put-query"):
         created = index if old is None else old.create_index
         store[QUERIES].put(index, msgspec.structs.replace(query, create_index=created, modify_index=index))
         for key in index_keys(query):
-            store[KEYS].put(index, Named(key, query.id))
+            store[KEYS].put(index, IndexRow(key, query.id))
         return ""
 
 
@@ -240,7 +240,7 @@ class Remove(Command[str], frozen=True, tag="remove-query"):
 
 
 def _remove_with_session(store: Store, index: int, session: Session) -> list[str]:
-    for bound in store[KEYS].under(f"session/{session.id}/"):
+    for bound in store[KEYS].rows_under(f"session/{session.id}/"):
         query = store[QUERIES].get(bound.name)
         if query is not None:
             _remove(store, index, query)
@@ -259,4 +259,4 @@ class Get(Query[PreparedQuery | None], frozen=True, tag="PreparedQuery.Get"):
 
 class List(Query[list[PreparedQuery]], frozen=True, tag="PreparedQuery.List"):
     def answer(self, store: Store) -> tuple[int, list[PreparedQuery]]:
-        return store[QUERIES].index, store[QUERIES].under("")
+        return store[QUERIES].index, store[QUERIES].rows_under("")

@@ -17,7 +17,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from splitbrain.impl.formats.regexp import groups
+from splitbrain.impl.formats.regexp import search_groups
 
 Filled = TypeVar("Filled", bound=msgspec.Struct)
 
@@ -41,7 +41,7 @@ def render(template: Template, prefix: str, name: str, service: Filled) -> Fille
     if template.type != NAME_PREFIX_MATCH:
         raise ValueError(f"Bad Template.Type '{template.type}'")
     try:
-        found = groups(template.regexp, name) if template.regexp else ()
+        found = search_groups(template.regexp, name) if template.regexp else ()
     except ValueError as error:
         raise ValueError(f"Bad Regexp: {error}") from None
     variables = {

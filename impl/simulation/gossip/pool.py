@@ -278,7 +278,7 @@ class Pool:
             if len(process.inbox) < _SOCKET_BUFFER_PACKETS:
                 process.inbox.append(partial(self._deliver, name, data, origin))
             return
-        process.core.datagram(data, origin, self.now_ns)
+        process.core.on_datagram(data, origin, self.now_ns)
         self._run_effects(name, process)
 
     def _open_stream(self, source: str, process: _Process, effect: OpenStream, since_ns: int) -> None:
@@ -306,7 +306,7 @@ class Pool:
         else:
             message = StreamReader().feed(effect.request)
             assert message is not None, "a core asked for an incomplete request to be sent"
-            reply = server.core.stream_request(message, process.address, self.now_ns)
+            reply = server.core.on_stream_request(message, process.address, self.now_ns)
             self._run_effects(target, server)
             self._finish_stream(source, process, effect.token, reply, "closed without an answer")
 
@@ -320,9 +320,9 @@ class Pool:
             return
         message = StreamReader().feed(reply) if reply else None
         if message is None:
-            process.core.stream_failed(token, reason, self.now_ns)
+            process.core.on_stream_failed(token, reason, self.now_ns)
         else:
-            process.core.stream_reply(token, message, self.now_ns)
+            process.core.on_stream_reply(token, message, self.now_ns)
         self._run_effects(name, process)
 
 

@@ -382,7 +382,7 @@ class Cluster:
                 self.reached["snapshots"] += 1
                 core.compact(write)
                 continue
-            core.synced(write.batch, now_ns)
+            core.on_synced(write.batch, now_ns)
             for message in write.send_after_sync:
                 self._send(message)
             if self.faults.power_cuts and self._should_cut_power(server, write, "sent"):
@@ -451,7 +451,7 @@ class Cluster:
             invariants.check_state(server.id, entry.index, machine.digest())
             server.applied_index = entry.index
         assert server.core is not None
-        server.core.applied(server.applied_index)
+        server.core.on_applied(server.applied_index)
 
     # ---- Network
 

@@ -76,7 +76,7 @@ def drain_messages(raft: Raft) -> list[Message]:
     messages: list[Message] = []
     while effects := raft.take():
         messages += effects.send_now
-        raft.synced(effects.batch, raft._now_ns)
+        raft.on_synced(effects.batch, raft._now_ns)
         messages += effects.send_after_sync
     return messages
 

@@ -611,8 +611,8 @@ class WatchedRaft(Raft):
             invariants.check_applied(self.id, entry)
         return effects
 
-    def synced(self, batch: int, now_ns: int) -> None:
-        super().synced(batch, now_ns)
+    def on_synced(self, batch: int, now_ns: int) -> None:
+        super().on_synced(batch, now_ns)
         while self._to_send and self._to_send[0][0] <= batch:
             self._report_sent(self._to_send.popleft()[1])
 

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.impl.acl.authority import Authority, Denied
+from splitbrain.impl.acl.authority import Authorizer, Denied
 from splitbrain.impl.acl.policy import Access, PolicyError, Rule, parse
 
 NAMES = st.text("ab/", max_size=3)
@@ -19,9 +19,9 @@ KEY_RULES = st.lists(
 )
 
 
-def authority(*policies: str, default_allows: bool = False) -> Authority:
+def authority(*policies: str, default_allows: bool = False) -> Authorizer:
     rules = [rule for policy in policies for rule in parse(policy)]
-    return Authority(rules, default_allows, "6a1253d2-1785-24fd-91c2-f8e78c745511")
+    return Authorizer(rules, default_allows, "6a1253d2-1785-24fd-91c2-f8e78c745511")
 
 
 def by_the_documentation(rules: Sequence[Rule], default_allows: bool, access: Access, key: str) -> bool:
@@ -42,7 +42,7 @@ def by_the_documentation(rules: Sequence[Rule], default_allows: bool, access: Ac
 def test_the_exact_rule_decides_then_the_longest_prefix_then_the_default(
     rules: list[Rule], default_allows: bool, access: Access, key: str
 ) -> None:
-    may = Authority(rules, default_allows, "").may(access, "key", key)
+    may = Authorizer(rules, default_allows, "").may(access, "key", key)
     assert may == by_the_documentation(rules, default_allows, access, key)
 
 
@@ -50,7 +50,7 @@ def test_the_exact_rule_decides_then_the_longest_prefix_then_the_default(
 def test_a_tree_may_be_written_if_each_key_that_could_be_in_it_may(
     rules: list[Rule], default_allows: bool, prefix: str
 ) -> None:
-    holder = Authority(rules, default_allows, "")
+    holder = Authorizer(rules, default_allows, "")
     below = [prefix + "".join(rest) for length in range(5) for rest in product("ab/.", repeat=length)]
     assert holder.may_write_tree(prefix) == all(holder.may(Access.WRITE, "key", key) for key in below)
 

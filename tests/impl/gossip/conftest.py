@@ -59,7 +59,7 @@ class SocketAgent(asyncio.DatagramProtocol):
         return result
 
     def datagram_received(self, data: bytes, addr: Any) -> None:
-        self.call(self.core.datagram, data, (addr[0], addr[1]))
+        self.call(self.core.on_datagram, data, (addr[0], addr[1]))
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         whole = StreamReader()
@@ -68,7 +68,7 @@ class SocketAgent(asyncio.DatagramProtocol):
                 message = whole.feed(chunk)
                 if message is not None:
                     writer.write(
-                        self.call(self.core.stream_request, message, writer.get_extra_info("peername"))
+                        self.call(self.core.on_stream_request, message, writer.get_extra_info("peername"))
                     )
                     await writer.drain()
                     break
@@ -85,11 +85,11 @@ class SocketAgent(asyncio.DatagramProtocol):
                 while chunk := await reader.read(65536):
                     message = whole.feed(chunk)
                     if message is not None:
-                        self.call(self.core.stream_reply, effect.token, message)
+                        self.call(self.core.on_stream_reply, effect.token, message)
                         return
-            self.call(self.core.stream_failed, effect.token, "closed without an answer")
+            self.call(self.core.on_stream_failed, effect.token, "closed without an answer")
         except (OSError, TimeoutError, Malformed) as error:
-            self.call(self.core.stream_failed, effect.token, str(error) or type(error).__name__)
+            self.call(self.core.on_stream_failed, effect.token, str(error) or type(error).__name__)
         finally:
             if writer is not None:
                 writer.close()

@@ -24,8 +24,8 @@ def ring(*keys: bytes) -> Keyring:
     return Keyring(keys, random.Random(1))
 
 
-def reader(keyring: Keyring, *, demanded: bool = True) -> EncryptedStreamReader:
-    return EncryptedStreamReader(lambda: keyring, demanded=demanded)
+def reader(keyring: Keyring, *, required: bool = True) -> EncryptedStreamReader:
+    return EncryptedStreamReader(lambda: keyring, required=required)
 
 
 def test_a_message_is_version_nonce_ciphertext_and_tag() -> None:
@@ -109,9 +109,9 @@ def test_a_stream_of_who_has_no_key_is_refused_unless_that_is_allowed() -> None:
     message = wire.encode(Ack(7))
     with pytest.raises(Malformed, match="not encrypted"):
         reader(ring(OLD)).feed(message)
-    assert reader(ring(OLD), demanded=False).feed(message) == Ack(7)
+    assert reader(ring(OLD), required=False).feed(message) == Ack(7)
     with pytest.raises(Malformed, match="no installed key"):
-        reader(ring(OLD), demanded=False).feed(ring(FOREIGN).encrypt_stream(message))
+        reader(ring(OLD), required=False).feed(ring(FOREIGN).encrypt_stream(message))
 
 
 def test_a_stream_that_promises_too_much_is_refused_before_it_comes() -> None:

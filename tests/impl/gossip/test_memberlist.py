@@ -17,11 +17,11 @@ from splitbrain.impl.gossip import (
     Config,
     Effect,
     Gossip,
+    LogWarning,
     MemberChanged,
     OpenStream,
     SendDatagram,
     StreamReader,
-    Warned,
     wire,
 )
 from splitbrain.impl.gossip.config import MILLISECOND, SECOND
@@ -56,8 +56,8 @@ class Play:
         self.sent, self.packets, self.streams, self.others = [], [], [], []
 
     def receive(self, *messages: wire.PacketMessage, source: str = "b") -> None:
-        packet = wire.packet([wire.encode(message) for message in messages], checksum=False)
-        self.core.datagram(packet, address(source), self.now_ns)
+        packet = wire.encode_packet([wire.encode(message) for message in messages], checksum=False)
+        self.core.on_datagram(packet, address(source), self.now_ns)
         self.collect()
 
     def collect(self) -> None:
@@ -98,7 +98,7 @@ class Play:
         return [member.name for member in self.core.members() if member.suspect]
 
     def warnings(self) -> str:
-        return "\n".join(effect.text for effect in self.others if isinstance(effect, Warned))
+        return "\n".join(effect.text for effect in self.others if isinstance(effect, LogWarning))
 
 
 # --- probing
@@ -194,7 +194,7 @@ def test_a_stream_that_passes_where_datagrams_do_not_is_a_warning_and_no_suspici
     play = Play("bcde")
     _, ping = play.until_ping()
     play.run(600 * MILLISECOND)
-    play.core.stream_reply(play.streams[0].token, Ack(ping.sequence), play.now_ns)
+    play.core.on_stream_reply(play.streams[0].token, Ack(ping.sequence), play.now_ns)
     play.run(400 * MILLISECOND)
     assert play.suspects() == []
     assert f"reached {ping.node} by stream but not by datagrams" in play.warnings()
@@ -300,12 +300,12 @@ def test_a_ping_for_somebody_else_is_not_answered() -> None:
     play.receive(Ping(77, "predecessor"), source="b")
     assert not [message for _, message in play.sent if isinstance(message, Ack)]
     assert "ping for predecessor" in play.warnings()
-    assert play.core.stream_request(Ping(77, "predecessor"), address("b"), play.now_ns) == b""
+    assert play.core.on_stream_request(Ping(77, "predecessor"), address("b"), play.now_ns) == b""
 
 
 def test_a_ping_on_a_stream_is_answered_on_it() -> None:
     play = Play("b")
-    assert wire.decode_packet(play.core.stream_request(Ping(77, "a"), address("b"), 0)) == [Ack(77)]
+    assert wire.decode_packet(play.core.on_stream_request(Ping(77, "a"), address("b"), 0)) == [Ack(77)]
 
 
 def _relayed(play: Play, nack: bool) -> Ping:
@@ -378,7 +378,7 @@ def test_the_dead_are_gossiped_to_for_a_while_and_the_left_are_not() -> None:
 
 def test_malformed_packets_are_dropped_with_a_warning() -> None:
     play = Play("b")
-    play.core.datagram(b"\xff\x00", address("b"), play.now_ns)
+    play.core.on_datagram(b"\xff\x00", address("b"), play.now_ns)
     play.collect()
     assert "dropped a packet from 10.0.0.2:7946: message type 255" in play.warnings()
 
@@ -400,7 +400,7 @@ def test_everything_is_exchanged_with_one_random_member_per_push_pull_interval()
 def test_an_exchange_that_failed_is_a_warning() -> None:
     play = Play("bcde")
     play.run(60 * SECOND, until=lambda: bool(play.streams), answer=NAMES)
-    play.core.stream_failed(play.streams[0].token, "connection refused", play.now_ns)
+    play.core.on_stream_failed(play.streams[0].token, "connection refused", play.now_ns)
     play.collect()
     assert "failed: connection refused" in play.warnings()
 
@@ -408,7 +408,7 @@ def test_an_exchange_that_failed_is_a_warning() -> None:
 def test_the_other_sides_refusal_is_passed_on() -> None:
     play = Play("bcde")
     play.run(60 * SECOND, until=lambda: bool(play.streams), answer=NAMES)
-    play.core.stream_reply(play.streams[0].token, wire.ErrorReply("too old"), play.now_ns)
+    play.core.on_stream_reply(play.streams[0].token, wire.ErrorReply("too old"), play.now_ns)
     play.collect()
     assert "remote error: too old" in play.warnings()
 
@@ -418,7 +418,7 @@ def test_a_push_pull_is_answered_with_what_we_knew_before_it() -> None:
     play = Play("b")
     theirs = wire.NodeState("z", bytes((10, 0, 0, 26)), 7946, b"\xff\x80", 1, wire.State.ALIVE, VERSIONS)
     reply = StreamReader().feed(
-        play.core.stream_request(PushPull(True, (theirs,), b""), address("z"), play.now_ns)
+        play.core.on_stream_request(PushPull(True, (theirs,), b""), address("z"), play.now_ns)
     )
     assert isinstance(reply, PushPull)
     assert reply.join

@@ -8,10 +8,10 @@ import pytest
 
 from splitbrain.impl.gossip import (
     LOCAL,
-    Answers,
     Gossip,
     Malformed,
     Query,
+    QueryResult,
     SendDatagram,
     TooLarge,
     queries,
@@ -44,7 +44,7 @@ def agent() -> Gossip:
 
 def acks(core: Gossip, payload: bytes) -> int:
     """How many it sends when the query comes."""
-    core.datagram(wire.packet([wire.encode(wire.User(payload))], False), ASKER, 1)
+    core.on_datagram(wire.encode_packet([wire.encode(wire.User(payload))], False), ASKER, 1)
     return sum(isinstance(one, SendDatagram) and one.to == ASKER for one in core.take())
 
 
@@ -86,7 +86,7 @@ class Pool:
             for number in range(1, count + 1)
         }
         join_instantly([*self.cores.values()])
-        self.answers: list[Answers] = []
+        self.answers: list[QueryResult] = []
 
     def run(self, seconds: int) -> None:
         """Each agent answers with its name."""
@@ -98,10 +98,10 @@ class Pool:
                     if isinstance(effect, SendDatagram):
                         there = self.cores[effect.to]
                         if (core.name, there.name) not in self.lost:
-                            there.datagram(effect.data, address, self.now_ns)
+                            there.on_datagram(effect.data, address, self.now_ns)
                     elif isinstance(effect, Query):
                         core.answer(effect, core.name.encode(), self.now_ns)
-                    elif isinstance(effect, Answers):
+                    elif isinstance(effect, QueryResult):
                         self.answers.append(effect)
 
 
@@ -111,7 +111,7 @@ def test_a_question_is_answered_by_everyone_and_then_over() -> None:
     question = first.ask("who", b"", 0, pool.now_ns)
     pool.run(1)
     everyone = {name: name.encode() for name in ("n1", "n2", "n3", "n4")}
-    assert pool.answers == [Answers(question, everyone, asked=4)]
+    assert pool.answers == [QueryResult(question, everyone, asked=4)]
 
 
 def test_what_is_lost_on_the_way_comes_by_way_of_others_if_that_is_wanted() -> None:

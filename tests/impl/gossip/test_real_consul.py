@@ -130,9 +130,9 @@ async def replay(tmp_path: Path, heard: Heard) -> None:
             if address == consul:
                 core.join([consul], 0)
                 [stream] = (effect for effect in core.take() if isinstance(effect, OpenStream))
-                core.stream_reply(stream.token, pool_keys.stream_reader().feed(data), 0)
+                core.on_stream_reply(stream.token, pool_keys.stream_reader().feed(data), 0)
             else:
-                core.datagram(pool_keys.decrypt(data), consul, 0)
+                core.on_datagram(pool_keys.decrypt(data), consul, 0)
             for effect in core.take():
                 if isinstance(effect, JoinFinished):
                     joins.append(effect.error)

@@ -80,7 +80,7 @@ def test_what_is_new_in_a_push_pull_is_taken_in_although_the_rest_is_not() -> No
     request = next(each.request for each in first.take() if isinstance(each, OpenStream))
     message = StreamReader().feed(request)
     assert message is not None
-    second.stream_request(message, ("10.0.0.1", 7946), pool.now_ns)
+    second.on_stream_request(message, ("10.0.0.1", 7946), pool.now_ns)
     changes = [each for each in second.take() if isinstance(each, MemberChanged)]
     assert [(each.change, each.member.name, each.member.tags) for each in changes] == [
         ("updated", "n1", {"role": "other"})

@@ -13,10 +13,10 @@ from splitbrain.impl.gossip import (
     InvalidName,
     JoinFinished,
     LeaveFinished,
+    LogWarning,
     MemberChanged,
     TooLarge,
     UserEvent,
-    Warned,
     serf_messages,
     wire,
 )
@@ -29,7 +29,7 @@ from splitbrain.impl.simulation.gossip.pool import Pool
 def told(pool: Pool, name: str, intent: serf_messages.Message) -> None:
     """Let an agent hear a Serf message."""
     packet = wire.encode(wire.User(serf_messages.encode(intent)))
-    pool.input(name, lambda core, now_ns: core.datagram(packet, ("10.0.0.2", 7946), now_ns))
+    pool.input(name, lambda core, now_ns: core.on_datagram(packet, ("10.0.0.2", 7946), now_ns))
 
 
 def events(pool: Pool, node: str) -> list[tuple[str, bytes]]:
@@ -74,7 +74,7 @@ def test_who_announces_its_own_death_has_left_even_if_its_intent_was_lost() -> N
     pool = Pool(1)
     pool.start_joined(2)
     death = wire.encode(wire.Dead(1, "n2", "n2"))
-    pool.input("n1", lambda core, now_ns: core.datagram(death, ("10.0.0.2", 7946), now_ns))
+    pool.input("n1", lambda core, now_ns: core.on_datagram(death, ("10.0.0.2", 7946), now_ns))
     assert pool.status("n1", "n2") == "left"
 
 
@@ -341,14 +341,14 @@ def test_somebody_elses_name_that_is_not_wanted_says_nothing_of_ours() -> None:
     pool = Pool(1)
     pool.start_joined(2)
     core = pool.core("n1")
-    core.objections = lambda news: dict.fromkeys(news, "of another datacenter")
+    core.reject_members = lambda news: dict.fromkeys(news, "of another datacenter")
     known = core.member("n2")
     assert known is not None
 
     def claimed(address: bytes) -> str:
         """What n1 thinks of n2 once an n2 with other tags is alive at the address."""
         alive = wire.Alive(7, "n2", address, known.address[1], serf_messages.encode_tags({}), known.versions)
-        core.datagram(wire.encode(alive), ("10.9.9.9", 7946), pool.now_ns)
+        core.on_datagram(wire.encode(alive), ("10.9.9.9", 7946), pool.now_ns)
         member = core.member("n2")
         assert member is not None
         return member.status
@@ -363,16 +363,16 @@ def test_whoever_has_new_tags_is_not_judged_by_the_old() -> None:
     pool.start_joined(3)
     core, source = pool.core("n1"), ("10.0.0.3", 7946)
     asked = wire.PushPull(False, (), b"")
-    old = StreamReader().feed(pool.core("n3").stream_request(asked, ("10.0.0.1", 7946), pool.now_ns))
+    old = StreamReader().feed(pool.core("n3").on_stream_request(asked, ("10.0.0.1", 7946), pool.now_ns))
     assert isinstance(old, wire.PushPull)
     for name in ("n1", "n2"):
         pool.input(name, lambda core, now_ns: core.set_tags({"cluster": "new"}, now_ns))
     pool.run(5 * SECOND)
-    core.objections = lambda news: dict.fromkeys(news, "is of another cluster")
+    core.reject_members = lambda news: dict.fromkeys(news, "is of another cluster")
     pool.happened.clear()
-    pool.input("n1", lambda core, now_ns: core.stream_request(old, source, now_ns))
+    pool.input("n1", lambda core, now_ns: core.on_stream_request(old, source, now_ns))
     alive = [wire.Alive(n.incarnation, n.name, n.address, n.port, n.meta, n.versions) for n in old.nodes]
-    packet = wire.packet([wire.encode(one) for one in alive], checksum=False)
-    pool.input("n1", lambda core, now_ns: core.datagram(packet, source, now_ns))
-    assert not [one for one in pool.happened if isinstance(one.effect, Warned)]
+    packet = wire.encode_packet([wire.encode(one) for one in alive], checksum=False)
+    pool.input("n1", lambda core, now_ns: core.on_datagram(packet, source, now_ns))
+    assert not [one for one in pool.happened if isinstance(one.effect, LogWarning)]
     assert [member.tags.get("cluster") for member in core.members()] == ["new", "new", None]

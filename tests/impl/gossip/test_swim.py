@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.impl.gossip import LAN, Address, Config, Gossip, MemberChanged, SendDatagram, Warned, wire
+from splitbrain.impl.gossip import LAN, Address, Config, Gossip, LogWarning, MemberChanged, SendDatagram, wire
 from splitbrain.impl.gossip.config import MILLISECOND, SECOND
 from splitbrain.impl.gossip.suspicion import Suspicion
 from splitbrain.impl.gossip.wire import Alive, Dead, NodeState, PushPull, State, Suspect
@@ -31,7 +31,7 @@ def alive(incarnation: int, node: str = "b", last: int = 2, meta: bytes = b"\xff
 
 
 def tell(core: Gossip, *news: wire.PacketMessage, now_ns: int = 0) -> None:
-    core.datagram(wire.packet([wire.encode(each) for each in news], checksum=True), B, now_ns)
+    core.on_datagram(wire.encode_packet([wire.encode(each) for each in news], checksum=True), B, now_ns)
 
 
 def merge(
@@ -39,7 +39,7 @@ def merge(
 ) -> None:
     """The same as news, through a push/pull."""
     nodes = (NodeState(node, bytes((10, 0, 0, last)), 7946, b"\xff\x80", incarnation, state, VERSIONS),)
-    core.stream_request(PushPull(False, nodes, b""), B, now_ns)
+    core.on_stream_request(PushPull(False, nodes, b""), B, now_ns)
 
 
 def belief(core: Gossip, name: str = "b") -> str:
@@ -336,7 +336,7 @@ def test_a_push_pull_with_members_that_we_could_not_understand_is_refused_whole(
     """memberlist state.go `verifyProtocol`."""
     core = agent()
     stranger = NodeState("b", bytes((10, 0, 0, 2)), 7946, b"", 1, State.ALIVE, (1, 5, 2, 0, 0, 0))
-    core.stream_request(PushPull(True, (stranger,), b""), B, 0)
+    core.on_stream_request(PushPull(True, (stranger,), b""), B, 0)
     assert belief(core) == "unknown"
     assert "delegate protocol version" in _warning(core)
 
@@ -345,7 +345,7 @@ def test_a_push_pull_with_members_that_we_could_not_understand_is_refused_whole(
 
 
 def _warning(core: Gossip) -> str:
-    return " ".join(effect.text for effect in core.take() if isinstance(effect, Warned))
+    return " ".join(effect.text for effect in core.take() if isinstance(effect, LogWarning))
 
 
 def test_a_name_is_not_given_to_another_address_while_its_owner_lives() -> None:

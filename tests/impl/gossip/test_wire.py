@@ -46,7 +46,7 @@ stream_messages = st.one_of(push_pulls, pings, acks, st.builds(wire.ErrorReply, 
 
 @given(st.lists(packet_messages, min_size=1, max_size=9), st.booleans())
 def test_a_packet_is_read_as_it_was_written(messages: list[wire.PacketMessage], checksum: bool) -> None:
-    packet = wire.packet([wire.encode(message) for message in messages], checksum)
+    packet = wire.encode_packet([wire.encode(message) for message in messages], checksum)
     assert wire.decode_packet(packet) == messages
 
 
@@ -88,12 +88,12 @@ def test_an_alive_is_written_as_go_msgpack_reads_it() -> None:
 
 def test_a_compound_has_a_count_and_lengths_in_front() -> None:
     """memberlist util.go `makeCompoundMessage`."""
-    assert wire.packet([b"\x08ab", b"\x08c"], checksum=False) == b"\x07\x02\x00\x03\x00\x02\x08ab\x08c"
+    assert wire.encode_packet([b"\x08ab", b"\x08c"], checksum=False) == b"\x07\x02\x00\x03\x00\x02\x08ab\x08c"
 
 
 def test_a_checksum_is_the_ieee_one_of_what_follows() -> None:
     """memberlist net.go `rawSendMsgPacket`."""
-    packet = wire.packet([b"\x08ab"], checksum=True)
+    packet = wire.encode_packet([b"\x08ab"], checksum=True)
     assert packet == b"\x0c" + zlib.crc32(b"\x08ab").to_bytes(4, "big") + b"\x08ab"
 
 
@@ -156,7 +156,7 @@ def test_garbage_is_malformed_or_a_message(garbage: bytes) -> None:
 
 @given(st.data())
 def test_a_damaged_message_is_malformed_or_a_message(data: st.DataObject) -> None:
-    message = wire.packet([wire.encode(data.draw(packet_messages)) for _ in range(2)], checksum=False)
+    message = wire.encode_packet([wire.encode(data.draw(packet_messages)) for _ in range(2)], checksum=False)
     _only_malformed(wire.decode_packet, data.draw(_damaged(message)))
     _only_malformed(_read_stream, data.draw(_damaged(wire.encode(data.draw(push_pulls)))))
 

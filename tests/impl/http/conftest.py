@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from splitbrain.impl.acl.authority import UNLIMITED, Authority
+from splitbrain.impl.acl.authority import UNLIMITED, Authorizer
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import ROUTES, TABLES
 from splitbrain.impl.features.kv import Get, ListKeys
@@ -19,7 +19,7 @@ from splitbrain.impl.gossip import LAN, Coordinate, Gossip, Member
 from splitbrain.impl.http.application import Application
 from splitbrain.impl.ports import Address
 from splitbrain.impl.raft import Configuration, Server
-from splitbrain.impl.records import Place
+from splitbrain.impl.records import NodeCoordinate
 from splitbrain.impl.requests import DEFAULT, Code, Identity, Options, Reply, Request, RequestFailed
 from splitbrain.impl.server.agent_tokens import AgentTokens
 from splitbrain.impl.server.driver import Observers
@@ -67,7 +67,7 @@ class FakeAgent:
         self.joined: list[str] = []
         self.forced: list[tuple[str, bool]] = []
         self._samples = Samples()
-        self.places: dict[str, Place] = {}
+        self.pending_coordinates: dict[str, NodeCoordinate] = {}
         """What nodes have told the leader."""
         tags = {"role": "consul", "dc": "dc1", "id": "s1", "port": "8300"}
         self.gossip = Gossip("n1", ("10.0.0.1", 8301), tags, LAN, random.Random(1), 0)
@@ -117,15 +117,15 @@ class FakeAgent:
         return SimpleNamespace(
             machine=self.machine,
             propose=self._propose,
-            signs={},
+            session_renewals={},
             observers=Observers(),
-            places=self.places,
+            pending_coordinates=self.pending_coordinates,
             has_lease=lambda: True,
             read_barrier=barrier,
             leader_contact_age_ns=lambda: 0,
         )
 
-    def names(self) -> dict[str, str]:
+    def server_names(self) -> dict[str, str]:
         return {"s1": "n1"}
 
     def now_ns(self) -> int:
@@ -134,7 +134,7 @@ class FakeAgent:
     def wall_ns(self) -> int:
         return 0
 
-    async def authority(self, token: str) -> Authority:
+    async def authority(self, token: str) -> Authorizer:
         return UNLIMITED
 
     def identity(self) -> Identity:

@@ -11,7 +11,7 @@ import pytest
 from splitbrain.impl.features.catalog import Check, Deregister, Node, Register, Service
 from splitbrain.impl.features.coordinate import Write
 from splitbrain.impl.gossip import Coordinate
-from splitbrain.impl.records import Place
+from splitbrain.impl.records import NodeCoordinate
 from splitbrain.impl.state import Command, encode_command
 from tests.impl.http.conftest import Api
 
@@ -33,7 +33,7 @@ def line(api: Api) -> Api:
         check = Check(name, "web", "web", "passing", service_id="web")
         apply(api, Register(Node(name, address=f"10.0.0.{number}"), (service,), (check,)))
     places = {"a": 0.0, "b": 0.010, "c": 0.021, "d": 0.033}
-    apply(api, Write(tuple(Place(name, at(place)) for name, place in places.items())))
+    apply(api, Write(tuple(NodeCoordinate(name, at(place)) for name, place in places.items())))
     return api
 
 
@@ -60,7 +60,7 @@ def test_a_list_begins_with_what_is_near(line: Api, path: str) -> None:
 
 
 def test_a_node_in_another_space_is_as_far_as_one_that_nobody_knows(line: Api) -> None:
-    apply(line, Write((Place("a", Coordinate((0.0, 0.0))),)))
+    apply(line, Write((NodeCoordinate("a", Coordinate((0.0, 0.0))),)))
     nodes = json.loads(line("GET", "/v1/catalog/nodes?near=b").body)
     assert [node["Node"] for node in nodes] == ["b", "c", "d", "a", "lost"]
 
@@ -80,7 +80,7 @@ def test_all_coordinates_are_told_and_each(line: Api) -> None:
 def test_a_coordinate_goes_with_its_node_and_does_not_come_before_it(line: Api) -> None:
     apply(line, Deregister("b"))
     assert line("GET", "/v1/coordinate/node/b").status == 404
-    apply(line, Write((Place("b", at(0.010)),)))
+    apply(line, Write((NodeCoordinate("b", at(0.010)),)))
     apply(line, Register(Node("b", address="10.0.0.2")))
     assert line("GET", "/v1/coordinate/node/b").status == 404
 
@@ -97,14 +97,14 @@ def test_a_coordinate_goes_with_its_node_and_does_not_come_before_it(line: Api) 
 def test_what_is_no_coordinate_is_refused(api: Api, body: object, status: int, text: str) -> None:
     answer = api("PUT", "/v1/coordinate/update", json.dumps(body).encode())
     assert answer.status == status and text in answer.body.decode()
-    assert not api.agent.places
+    assert not api.agent.pending_coordinates
 
 
 def test_what_is_told_of_a_node_waits_for_the_leader_to_write_it_down(api: Api) -> None:
     body = {"Node": "a", "Coord": {"Vec": [0.1, 0, 0, 0, 0, 0, 0, 0], "Error": 1.5, "Height": 1e-5}}
     answer = api("PUT", "/v1/coordinate/update", json.dumps(body).encode())
     assert (answer.status, answer.body) == (200, b"")
-    assert api.agent.places == {"a": Place("a", at(0.1))}
+    assert api.agent.pending_coordinates == {"a": NodeCoordinate("a", at(0.1))}
 
 
 def test_an_agent_tells_where_it_is_and_where_the_servers_of_its_datacenter_are(api: Api) -> None:

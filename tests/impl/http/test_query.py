@@ -12,10 +12,10 @@ import pytest
 
 from splitbrain.impl.features.catalog import Check, Node, Register, Service
 from splitbrain.impl.features.coordinate import Write
-from splitbrain.impl.features.query.execution import Asked, Execute, FindThere
+from splitbrain.impl.features.query.execution import Execute, ExecuteParameters, ExecuteRemote
 from splitbrain.impl.features.sessions import Create, Destroy, Session
 from splitbrain.impl.gossip import Coordinate
-from splitbrain.impl.records import Place
+from splitbrain.impl.records import NodeCoordinate
 from splitbrain.impl.requests import DEFAULT, Options, Reply, Request, RequestFailed
 from tests.impl.http.conftest import Api, FakeAgent
 
@@ -51,7 +51,7 @@ def web(api: Api) -> Api:
         service = Service(name, "web", "web", (f"v{number // 2}", "All"), meta=meta)
         check = Check(name, "web", "web", state, service_id="web")
         put(api, Register(Node(name, address=f"10.0.0.{number}", meta={"rack": name}), (service,), (check,)))
-        put(api, Write((Place(name, Coordinate((0.01 * number, *[0.0] * 7), 1.5, 0.0, 1e-5)),)))
+        put(api, Write((NodeCoordinate(name, Coordinate((0.01 * number, *[0.0] * 7), 1.5, 0.0, 1e-5)),)))
     return api
 
 
@@ -94,7 +94,7 @@ def test_the_order_is_any_or_by_distance(web: Api) -> None:
 
 
 def test_the_node_that_all_are_to_be_near_comes_first_though_another_is_as_near(web: Api) -> None:
-    put(web, Write(tuple(Place(name, Coordinate((0.0,) * 8)) for name in "abcd")))
+    put(web, Write(tuple(NodeCoordinate(name, Coordinate((0.0,) * 8)) for name in "abcd")))
     define(web, IgnoreCheckIDs=["web"])
     assert {nodes(web, query="?near=b")[0] for _ in range(10)} == {"b"}
 
@@ -220,7 +220,7 @@ class Datacenters(FakeAgent):
     async def request(self, request: Request[Any], options: Options) -> Reply[Any]:
         if not options.datacenter:
             return await super().request(request, options)
-        assert isinstance(request, FindThere), "who is asked for another datacenter does not ask on"
+        assert isinstance(request, ExecuteRemote), "who is asked for another datacenter does not ask on"
         self.asked_there.append(options.datacenter)
         other = FakeAgent()
         found = self.there[options.datacenter]
@@ -261,5 +261,5 @@ def test_nobody_else_is_asked_while_somebody_is_well_here() -> None:
     api = Api(Datacenters({"dc2": "x"}))
     put(api, Register(Node("a", address="10.0.0.1"), (Service("a", "web", "web"),)))
     define(api, Failover={"NearestN": 1})
-    reply = asyncio.run(Execute(Asked("q", "a", "", "chance"), DEFAULT).answer(api.agent))
+    reply = asyncio.run(Execute(ExecuteParameters("q", "a", "", "chance"), DEFAULT).answer(api.agent))
     assert reply.result is not None and (reply.result.datacenter, reply.result.failovers) == ("dc1", 0)

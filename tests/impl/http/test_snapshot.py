@@ -90,7 +90,7 @@ def test_parts_of_somebody_who_is_gone_are_forgotten_and_not_those_that_come_slo
             self.now_ns += duration_ns
             if self.now_ns > 2 * snapshot.ABANDONED_NS:
                 raise TimeoutError
-            stage("slow", len(machine.store[snapshot.PARTS].under("slow/")))
+            stage("slow", len(machine.store[snapshot.PARTS].rows_under("slow/")))
 
         async def apply(self, command: Any) -> Any:
             return machine.apply(machine.last_applied + 1, encode_command(command))
@@ -108,7 +108,9 @@ def test_a_restore_whose_last_step_may_have_happened_is_not_said_to_have_failed(
             raise RequestFailed("leadership lost while committing log", Code.UNKNOWN)
 
     async def restore() -> None:
-        await snapshot.restore(await pack(Meta(1, 1, 0), states.empty().view().pieces()), TABLES, "id", apply)
+        await snapshot.restore(
+            await pack(Meta(1, 1, 0), states.empty().view().encode_chunks()), TABLES, "id", apply
+        )
 
     with pytest.raises(RequestFailed) as caught:
         asyncio.run(restore())
@@ -223,7 +225,7 @@ def test_a_state_that_contradicts_itself_is_not_restored(api: Any) -> None:
     machine = states.empty()
     machine.restore(api.agent.machine.snapshot())
     machine.store[NODES].remove(machine.last_applied, "n1")
-    archive = asyncio.run(pack(Meta(1, 1, 0), machine.view().pieces()))
+    archive = asyncio.run(pack(Meta(1, 1, 0), machine.view().encode_chunks()))
     answer = api("PUT", "/v1/snapshot", archive)
     assert (answer.status, b"refers to a missing node" in answer.body) == (500, True), answer.body
     assert put(api, "/v1/catalog/deregister", {"Node": "n1"}) is True

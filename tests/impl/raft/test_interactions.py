@@ -231,9 +231,9 @@ class Script:
             if effects.must_sync or effects.send_after_sync:
                 self.disks[name].writing.append(effects)
             if effects.snapshot is not None:
-                core.applied(effects.snapshot.index)
+                core.on_applied(effects.snapshot.index)
             if effects.apply:
-                core.applied(effects.apply[-1].index)
+                core.on_applied(effects.apply[-1].index)
         return busy
 
     def _record(self, name: str, effects: Effects) -> None:
@@ -257,7 +257,7 @@ class Script:
         while disk.writing:
             effects = disk.complete()
             assert isinstance(effects, Effects)
-            core.synced(effects.batch, self.now_ns)
+            core.on_synced(effects.batch, self.now_ns)
             self.network += effects.send_after_sync
         if busy:
             self._take(name)

@@ -216,7 +216,7 @@ def test_a_vote_that_others_were_told_of_and_the_disk_was_not_is_seen_when_there
     invariants = RaftInvariants()
     core = voter(invariants)
     core.receive(RequestVote("2", "1", 2, 0, 0, False), 0)
-    core.synced(core.take().batch, 0)
+    core.on_synced(core.take().batch, 0)
     invariants.record_stop("1")
     core = voter(invariants)
     core.receive(RequestVote("3", "1", 2, 0, 0, False), 0)
@@ -224,7 +224,7 @@ def test_a_vote_that_others_were_told_of_and_the_disk_was_not_is_seen_when_there
     with pytest.raises(
         PropertyViolated, match="One Vote: 1 votes for 3 in term 2, but has already voted for 2"
     ):
-        core.synced(batch, 0)
+        core.on_synced(batch, 0)
 
 
 def test_a_vote_that_nobody_was_told_of_may_be_forgotten() -> None:
@@ -235,7 +235,7 @@ def test_a_vote_that_nobody_was_told_of_may_be_forgotten() -> None:
     invariants.record_stop("1")
     core = voter(invariants)
     core.receive(RequestVote("3", "1", 2, 0, 0, False), 0)
-    core.synced(core.take().batch, 0)
+    core.on_synced(core.take().batch, 0)
     assert invariants.violation is None
 
 
@@ -247,7 +247,7 @@ def test_a_server_that_has_answered_a_leader_and_forgotten_its_term_is_seen(is_s
     core.receive(AppendEntries("2", "1", 2, 0, 0, (), 0, 1, 0), 0)
     batch = core.take().batch
     if is_synced:
-        core.synced(batch, 0)
+        core.on_synced(batch, 0)
     invariants.record_stop("1")
     with pytest.raises(PropertyViolated, match="Answered Terms Stay") if is_synced else nullcontext():
         voter(invariants)

@@ -49,7 +49,7 @@ def established(raft: Raft) -> int:
 def apply_all(raft: Raft) -> None:
     """Have the state machine apply what is committed."""
     drain_messages(raft)
-    raft.applied(raft.commit_index)
+    raft.on_applied(raft.commit_index)
 
 
 def heartbeats(raft: Raft) -> list[AppendEntries]:

@@ -154,7 +154,7 @@ def test_a_candidate_counts_its_own_vote_only_once_it_is_on_disk() -> None:
     now_ns = make_candidate(raft)
     effects = raft.take()
     assert raft.leader is None
-    raft.synced(effects.batch, now_ns)
+    raft.on_synced(effects.batch, now_ns)
     assert raft.role is Role.LEADER
 
 

@@ -27,7 +27,7 @@ from splitbrain.impl.raft import (
     decode_configuration,
     encode_configuration,
 )
-from splitbrain.impl.raft.membership import changed
+from splitbrain.impl.raft.membership import apply_change
 from splitbrain.impl.simulation.raft.cores import (
     drain_messages,
     make_candidate,
@@ -204,7 +204,7 @@ def test_a_new_server_is_probed_and_caught_up() -> None:
     ],
 )
 def test_a_change_changes_one_server(change: ConfigurationChange, result: Configuration) -> None:
-    assert changed(make_configuration("1", "2", "3"), change) == result
+    assert apply_change(make_configuration("1", "2", "3"), change) == result
     assert decode_configuration(encode_configuration(result)) == result
 
 
@@ -220,7 +220,7 @@ def test_a_change_that_makes_no_sense_is_refused(
     configuration: Configuration, change: ConfigurationChange, why: str
 ) -> None:
     with pytest.raises(ConfigurationChangeRefused, match=why):
-        changed(configuration, change)
+        apply_change(configuration, change)
 
 
 def test_bootstrapping_writes_the_same_first_entry_everywhere() -> None:

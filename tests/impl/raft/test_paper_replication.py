@@ -134,7 +134,7 @@ def test_the_leader_counts_itself_only_for_what_it_has_on_disk() -> None:
     effects = raft.take()
     acknowledge(raft, "2", 1)
     assert raft.commit_index == 0
-    raft.synced(effects.batch, raft._now_ns)
+    raft.on_synced(effects.batch, raft._now_ns)
     assert raft.commit_index == 1
 
     raft = make_follower()
@@ -281,7 +281,7 @@ def test_the_first_answer_to_a_leader_waits_until_its_term_is_on_disk(previous_i
     raft.receive(message, 1)
     first = raft.take()
     assert (len(first.send_now), len(first.send_after_sync)) == (0, 1)
-    raft.synced(first.batch, 1)
+    raft.on_synced(first.batch, 1)
     raft.receive(message, 2)
     second = raft.take()
     assert (len(second.send_now), len(second.send_after_sync)) == (1, 0)
@@ -294,7 +294,7 @@ def test_a_heartbeat_is_answered_at_once_for_what_is_on_disk() -> None:
     first = raft.take()
     raft.receive(append(1, (2, 1)), LATER)
     assert [m.index for m in raft.take().send_now if isinstance(m, AppendReply)] == [0]
-    raft.synced(first.batch, LATER)
+    raft.on_synced(first.batch, LATER)
     raft.receive(append(1, (2, 1)), LATER)
     assert [m.index for m in raft.take().send_now if isinstance(m, AppendReply)] == [2]
 
@@ -306,10 +306,10 @@ def test_what_was_truncated_is_not_on_disk_when_its_write_completes() -> None:
     old = raft.take()
     raft.receive(append(3, (1, 1), 3, 3), LATER)
     new = raft.take()
-    raft.synced(old.batch, LATER)
+    raft.on_synced(old.batch, LATER)
     raft.receive(append(3, (3, 3)), LATER)
     assert not raft.take().send_now  # The new term is not on disk either.
-    raft.synced(new.batch, LATER)
+    raft.on_synced(new.batch, LATER)
     raft.receive(append(3, (3, 3)), LATER)
     assert [m.index for m in raft.take().send_now if isinstance(m, AppendReply)] == [3]
 

@@ -47,7 +47,7 @@ def committed(length: int, config: Config) -> tuple[Raft, int]:
     drain_messages(raft)
     raft.receive(AppendReply("2", "1", raft.term, rejected=False, index=length), now_ns)
     drain_messages(raft)
-    raft.applied(length)
+    raft.on_applied(length)
     return raft, now_ns
 
 
@@ -94,7 +94,7 @@ def test_the_leader_sends_a_snapshot_when_what_comes_next_is_dropped() -> None:
                 empty.receive(message, now_ns)
         while effects := empty.take():
             received += effects.snapshot.data if effects.snapshot is not None else b""
-            empty.synced(effects.batch, now_ns)
+            empty.on_synced(effects.batch, now_ns)
             for message in (*effects.send_now, *effects.send_after_sync):
                 raft.receive(message, now_ns)
     assert received == b"the state"

@@ -122,7 +122,7 @@ def test_no_lease_rests_on_a_new_server_that_forgets_its_leader_in_a_power_cut(
     deliver(s1, s2, start_ns)
     deliver(s2, s1, start_ns)
     drain_messages(s1)
-    s1.applied(s1.commit_index)
+    s1.on_applied(s1.commit_index)
     assert s1.lease_is_valid(start_ns)
 
     met_ns = start_ns + config.leader_lease_timeout_ns + config.heartbeat_interval_ns - 1

@@ -20,8 +20,8 @@ from splitbrain.impl.features.acl.leader_requests import (
     SetToken,
 )
 from splitbrain.impl.features.acl.rows import TOKENS, Token
-from splitbrain.impl.features.query.execution import Asked, FindHere
-from splitbrain.impl.features.query.rows import PreparedQuery, Put, Wanted
+from splitbrain.impl.features.query.execution import ExecuteLocal, ExecuteParameters
+from splitbrain.impl.features.query.rows import PreparedQuery, Put, ServiceQuery
 from splitbrain.impl.requests import Options, RequestFailed
 from splitbrain.impl.settings.load import load
 from tests.impl.http.conftest import Api
@@ -112,9 +112,9 @@ async def test_nobody_is_told_the_token_that_a_prepared_query_has(
     """Whoever asks on the server port is an agent for all that one knows."""
     async with cluster(1, 1, acl=DENY) as running:
         await ready(running, eventually)
-        query = PreparedQuery(ACCESSOR, "web", token=ROOT, service=Wanted("consul"))
+        query = PreparedQuery(ACCESSOR, "web", token=ROOT, service=ServiceQuery("consul"))
         assert await ask(running["s1"], Put(query, is_new=True)) == ""
-        found = await ask(running["c1"], FindHere(Asked("web", "", "", "")), "")
+        found = await ask(running["c1"], ExecuteLocal(ExecuteParameters("web", "", "", "")), "")
         assert (len(found.instances), found.query.token) == (1, "")
 
 
@@ -143,7 +143,7 @@ async def test_nobody_takes_a_node_away_by_registering_another_with_its_id(
         assert "'node:write' on \"theirs\"" in await refused(server, catalog.Register(stolen), SECRET)
         both = txn.Transaction((txn.Operation("set", "", node=stolen),))
         assert "'node:write' on \"theirs\"" in (await ask(server, both, SECRET)).failures[0].what
-        assert await ask(server, catalog.OnNode("theirs"))
+        assert await ask(server, catalog.GetNodeContents("theirs"))
 
 
 async def test_nobody_sends_the_commands_of_the_log_from_outside(
@@ -154,7 +154,7 @@ async def test_nobody_sends_the_commands_of_the_log_from_outside(
         forged = PutToken(
             Token(ACCESSOR, SECRET), (Link("00000000-0000-0000-0000-000000000001"),), is_new=True
         )
-        root = mesh.Begin(mesh.Root("dc1", "a certificate whose key somebody has kept"))
+        root = mesh.PutRoot(mesh.Root("dc1", "a certificate whose key somebody has kept"))
         for command in (forged, root):
             assert "only the leader does that" in await refused(running["c1"], command, ROOT)
 
@@ -232,10 +232,10 @@ async def test_services_and_checks_of_files_are_registered_with_their_own_tokens
         await ready(c, eventually)
         node = c["s1"]
         await make_token(node, 'service "web" { policy = "write" }')
-        await node.agent.local.redefine(node.config.reloaded(written)[0])
+        await node.agent.local.reload_definitions(node.config.apply_reload(written)[0])
 
         async def registered() -> bool:
-            there = await ask(node, catalog.OnNode("s1"))
+            there = await ask(node, catalog.GetNodeContents("s1"))
             return there is not None and {"service:web", "disk"} <= {one.id for one in there.checks}
 
         await eventually(registered, "both are in the catalog")

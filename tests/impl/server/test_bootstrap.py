@@ -17,7 +17,7 @@ from splitbrain.impl.ports import Ports
 from splitbrain.impl.raft import Configuration
 from splitbrain.impl.raft import Server as RaftServer
 from splitbrain.impl.real_ports import SystemClock
-from splitbrain.impl.server.bootstrap import FILE, Accepted, Ballot, Bootstrapper, Ledger
+from splitbrain.impl.server.bootstrap import FILE, Accepted, Ballot, Bootstrapper, PaxosState
 from splitbrain.impl.server.rpc import Unreachable
 
 EXPECT = 3
@@ -172,7 +172,7 @@ async def test_two_of_three_founders_can_begin_what_was_decided(cluster: Any) ->
         decided = Configuration(tuple(RaftServer(one.config.node_id, f"{one.host}:8300") for one in founders))
         for node in founders[:2]:
             node.directory.mkdir(parents=True)
-            (node.directory / FILE).write_bytes(msgspec.msgpack.encode(Ledger(founded=decided)))
+            (node.directory / FILE).write_bytes(msgspec.msgpack.encode(PaxosState(founded=decided)))
             await node.start()
         assert len((await c.leader()).voters) == 3
 
@@ -200,7 +200,7 @@ async def test_of_two_that_were_accepted_the_later_one_may_have_been_decided() -
         "it learns of the ballots"
     )
     assert await servers["s3"].bootstrapper.propose(seen, EXPECT, asking, ports)
-    ledgers = [msgspec.msgpack.decode(one.disk.files[FILE], type=Ledger) for one in servers.values()]
+    ledgers = [msgspec.msgpack.decode(one.disk.files[FILE], type=PaxosState) for one in servers.values()]
     assert [ledger.founded for ledger in ledgers] == [later] * 3
 
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from splitbrain.impl.features import catalog
-from splitbrain.impl.features.catalog import Check, Node, OnNode, Register
+from splitbrain.impl.features.catalog import Check, GetNodeContents, Node, Register
 from splitbrain.impl.features.catalog.members import reconcile_member
 from splitbrain.impl.features.kv import Acquire
 from splitbrain.impl.features.sessions import ENDING, SESSIONS, Create, List, Renew, Session, expire_sessions
@@ -27,7 +27,7 @@ async def becomes(node: Any, name: str, status: str | None) -> None:
     """Waits for it, as a client does: by the index of what it has seen."""
     index = 0
     while True:
-        reply = await node.agent.request(OnNode(name), Options(min_index=index, wait_ns=10 * 10**9))
+        reply = await node.agent.request(GetNodeContents(name), Options(min_index=index, wait_ns=10 * 10**9))
         index = reply.index
         found = reply.result
         if (None if found is None else next(one.status for one in found.checks)) == status:
@@ -125,7 +125,9 @@ async def test_who_leads_again_gives_all_sessions_their_time_anew() -> None:
     async def apply(command: Any) -> None:
         ended.append(command)
 
-    leader: Any = SimpleNamespace(store=machine.store, signs={"one": 7}, clock=Clock(), apply=apply)
+    leader: Any = SimpleNamespace(
+        store=machine.store, session_renewals={"one": 7}, clock=Clock(), apply=apply
+    )
     with pytest.raises(asyncio.CancelledError):
         await expire_sessions(leader)
     assert not ended
@@ -135,10 +137,12 @@ async def test_a_renewal_that_comes_too_late_is_not_heard() -> None:
     """The session was ended while it was told that it lives on."""
     machine = states.empty()
     machine.store[SESSIONS].put(1, Session("one", "n1", ttl="10s", ttl_ns=10**10))
-    driver = SimpleNamespace(machine=machine, signs={"one": 1}, has_lease=lambda: True, observers=Observers())
+    driver = SimpleNamespace(
+        machine=machine, session_renewals={"one": 1}, has_lease=lambda: True, observers=Observers()
+    )
     server: Any = SimpleNamespace(driver=driver, now_ns=lambda: 2)
     assert (await Renew("one").answer(server)) is not None
-    driver.signs["one"] = ENDING
+    driver.session_renewals["one"] = ENDING
     assert (await Renew("one").answer(server)) is None
 
 

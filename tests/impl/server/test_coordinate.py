@@ -9,11 +9,11 @@ import pytest
 from msgspec.structs import replace
 
 from splitbrain.impl.features import coordinate
-from splitbrain.impl.features.coordinate import WAITING_MAX, Get, Tell
+from splitbrain.impl.features.coordinate import WAITING_MAX, Get, UpdateCoordinate
 from splitbrain.impl.features.distances import datacenters_by_distance, server_coordinates
 from splitbrain.impl.gossip import Coordinate, Member
 from splitbrain.impl.gossip.config import MILLISECOND, SECOND
-from splitbrain.impl.records import Place
+from splitbrain.impl.records import NodeCoordinate
 from splitbrain.impl.requests import Options, RequestFailed
 
 
@@ -43,11 +43,11 @@ async def test_agents_tell_where_they_are_whoever_leads(
 async def test_a_leader_is_not_flooded(cluster: Any) -> None:
     async with cluster(1) as c:
         leader = (await c.leader()).agent
-        place = Place("", leader.coordinate)
-        leader._driver.places |= {f"n{number}": place for number in range(WAITING_MAX)}
-        assert (await leader.request(Tell(Place("n7", leader.coordinate)))).result
+        place = NodeCoordinate("", leader.coordinate)
+        leader._driver.pending_coordinates |= {f"n{number}": place for number in range(WAITING_MAX)}
+        assert (await leader.request(UpdateCoordinate(NodeCoordinate("n7", leader.coordinate)))).result
         with pytest.raises(RequestFailed, match=f"{WAITING_MAX} coordinate updates are pending"):
-            await leader.request(Tell(Place("new", leader.coordinate)))
+            await leader.request(UpdateCoordinate(NodeCoordinate("new", leader.coordinate)))
 
 
 def test_datacenters_are_sorted_by_the_median_round_trip_to_their_servers() -> None:

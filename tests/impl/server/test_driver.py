@@ -359,7 +359,7 @@ async def test_no_snapshot_is_taken_when_a_newer_one_of_the_leader_has_just_come
         await eventually(lambda: driver.machine.last_applied == 2, "the entry is applied")
         newer = states.empty()
         newer.apply(10, set_command("key", b"newer"))
-        data = b"".join(newer.view().pieces())
+        data = b"".join(newer.view().encode_chunks())
         configuration = driver.core.configuration
         driver.receive(InstallSnapshot("s2", "s1", 99, 10, 99, configuration, 0, data, done=True))
         await driver.take_snapshot()
@@ -422,9 +422,9 @@ async def test_a_snapshot_of_the_leader_takes_the_place_of_what_is_prepared(even
 class Restoring(Preparing):
     """So does a snapshot."""
 
-    def restoring(self, data: bytes) -> Iterator[None]:
+    def restore_in_steps(self, data: bytes) -> Iterator[None]:
         yield from self._steps()
-        yield from super().restoring(data)
+        yield from super().restore_in_steps(data)
 
 
 async def test_a_follower_answers_the_leader_while_it_restores_his_snapshot(eventually: Any) -> None:

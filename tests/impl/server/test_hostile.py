@@ -20,7 +20,7 @@ from splitbrain.impl.raft import AppendEntries, Configuration, Server, encode_me
 from splitbrain.impl.raft.messages import VoteReply
 from splitbrain.impl.requests import DEFAULT, Code, RequestFailed
 from splitbrain.impl.server import rpc, server_port
-from splitbrain.impl.server.bootstrap import Ballot, Begin, Promise
+from splitbrain.impl.server.bootstrap import Ballot, Decided, Promise
 from splitbrain.impl.server.frames import RAFT, RPC, FramedConnection
 from splitbrain.impl.server.server_port import TERM_STEP_MAX
 
@@ -331,7 +331,7 @@ async def test_a_first_configuration_without_sense_ends_no_server(cluster: Any) 
         nonsense = Configuration((Server(node.config.node_id, "here"), Server("x", "there")))
         for configuration in (Configuration(()), nonsense):
             with contextlib.suppress(RequestFailed):
-                await say(node, Begin(configuration))
+                await say(node, Decided(configuration))
         await node.stop()
         await node.start()
         await asyncio.sleep(0.5)

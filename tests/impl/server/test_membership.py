@@ -70,7 +70,7 @@ async def test_a_server_that_nobody_can_reach_is_no_member(cluster: Any, eventua
             for number in range(1, 5)
         ]
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as datagrams:
-            datagrams.sendto(wire.packet(news, False), (leader.host, 8301))
+            datagrams.sendto(wire.encode_packet(news, False), (leader.host, 8301))
         await eventually(lambda: len(leader.statuses()) == 7, "they are announced")
         await asyncio.sleep(1)
         assert len(leader.agent.raft.configuration.servers) == 3
@@ -230,10 +230,10 @@ async def test_an_operator_is_told_whether_another_server_leads(role: Role, is_h
     """Which is known only once the attempt is over."""
     core = SimpleNamespace(role=Role.LEADER)
 
-    async def transfer_ended() -> None:
+    async def wait_for_transfer() -> None:
         core.role = role
 
-    driver = SimpleNamespace(transfer_leadership=lambda peer: None, transfer_ended=transfer_ended)
+    driver = SimpleNamespace(transfer_leadership=lambda peer: None, wait_for_transfer=wait_for_transfer)
     server: Any = SimpleNamespace(core=core, driver=driver)
     assert await TransferLeader("s2").answer(server) == is_handed_over
 

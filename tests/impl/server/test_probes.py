@@ -13,7 +13,7 @@ import pytest
 
 from splitbrain.impl.ports import Ports
 from splitbrain.impl.real_ports import SystemDisk, system_ports
-from splitbrain.impl.records import Probe
+from splitbrain.impl.records import CheckSpec
 from splitbrain.impl.server.probes import run_probe
 
 pytestmark = pytest.mark.anyio
@@ -28,7 +28,7 @@ class Site:
     async def check(self, path: str, user: str = "", **settings: Any) -> str:
         return (
             await run_probe(
-                Probe("a", "a", http=f"http://{user}{self.address}{path}", **settings), self.ports
+                CheckSpec("a", "a", http=f"http://{user}{self.address}{path}", **settings), self.ports
             )
         )[0]
 
@@ -72,7 +72,7 @@ async def test_the_log_omits_the_password_of_a_url(
 ) -> None:
     caplog.set_level(logging.INFO)
     async with cluster(0, 1) as c:
-        probe = Probe("a", "a", http=f"http://me:hunter2@{site.address}/", interval_ns=10**7)
+        probe = CheckSpec("a", "a", http=f"http://me:hunter2@{site.address}/", interval_ns=10**7)
         await c["c1"].agent.local.add_check(probe)
         await eventually(lambda: "check a is passing" in caplog.text, "the check is logged")
     assert "hunter2" not in caplog.text

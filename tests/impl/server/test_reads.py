@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from splitbrain.impl.features.kv import PAIRS
-from splitbrain.impl.features.txn import Failed, Operation, Outcome, Read, Transaction
+from splitbrain.impl.features.txn import Operation, OperationError, Outcome, Read, Transaction
 from splitbrain.impl.real_ports import SystemClock
 from splitbrain.impl.requests import Options, RequestFailed
 
@@ -273,7 +273,7 @@ async def test_a_transaction_is_done_by_the_leader_whoever_is_asked(cluster: Any
             assert [pair.key for pair in done.result.pairs] == [f"{number}"]
         failing = Transaction((Operation("get", "missing"), Operation("set", "0")))
         done = await c["c1"].agent.request(failing)
-        assert done.result == Outcome(failures=(Failed(0, 'key "missing" doesn\'t exist'),))
+        assert done.result == Outcome(failures=(OperationError(0, 'key "missing" doesn\'t exist'),))
         assert await c["c1"].get("0") == b"new"
 
 

@@ -15,23 +15,23 @@ import pytest
 
 from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.real_ports import SystemDisk, SystemNetwork, system_ports
-from splitbrain.impl.requests import DEFAULT, Code, Inquiry, Options, Reply, Request, RequestFailed
+from splitbrain.impl.requests import DEFAULT, Code, Options, Reply, Request, RequestFailed, ServerRequest
 from splitbrain.impl.server import rpc
 from splitbrain.impl.server.frames import RPC, FramedConnection
 from splitbrain.impl.server.rpc import ConnectionLost, RpcClientPool, RpcServer, Unreachable
 from splitbrain.impl.state import Command
-from splitbrain.impl.state.requests import decoder_of
+from splitbrain.impl.state.requests import make_union_decoder
 
 pytestmark = pytest.mark.anyio
 
 SECOND_NS = 1_000_000_000
 
 
-class Name(Inquiry[str], frozen=True, tag="name"):
+class Name(ServerRequest[str], frozen=True, tag="name"):
     name: str
 
 
-class Letters(Inquiry[tuple[str, ...]], frozen=True, tag="letters"):
+class Letters(ServerRequest[tuple[str, ...]], frozen=True, tag="letters"):
     name: str
 
 
@@ -39,7 +39,7 @@ class Write(Command[bool], frozen=True, tag="write"):
     data: bytes
 
 
-decode = decoder_of((Name, Letters, Write)).decode
+decode = make_union_decoder((Name, Letters, Write)).decode
 
 
 def encode(request: Request[Any]) -> msgspec.Raw:
@@ -408,7 +408,7 @@ async def test_a_request_that_makes_no_sense_is_refused_and_the_others_go_on(por
     async def answer(request: Request[Any], options: Options, forwarded: bool) -> Reply[Any]:
         return Reply("here")
 
-    class Newer(Inquiry[str], frozen=True, tag="of a later version"):
+    class Newer(ServerRequest[str], frozen=True, tag="of a later version"):
         pass
 
     async with serving(ports, answer) as (clients, address, connections):

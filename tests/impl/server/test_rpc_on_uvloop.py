@@ -7,12 +7,12 @@ import pytest
 import uvloop
 
 from splitbrain.impl.real_ports import SystemDisk, system_ports
-from splitbrain.impl.requests import DEFAULT, Inquiry
+from splitbrain.impl.requests import DEFAULT, ServerRequest
 from splitbrain.impl.server import rpc
 from splitbrain.impl.server.frames import FramedConnection
 
 
-class Ping(Inquiry[str], frozen=True, tag="ping"):
+class Ping(ServerRequest[str], frozen=True, tag="ping"):
     pass
 
 

@@ -16,9 +16,9 @@ import pytest
 
 from splitbrain.impl.config import AgentConfig
 from splitbrain.impl.features import services
-from splitbrain.impl.features.catalog import Deregister, OnNode, Register, Service
+from splitbrain.impl.features.catalog import Deregister, GetNodeContents, Register, Service
 from splitbrain.impl.real_ports import SystemDisk, system_ports
-from splitbrain.impl.records import Probe
+from splitbrain.impl.records import CheckSpec
 from splitbrain.impl.requests import Options, Reply
 from splitbrain.impl.server import local
 from splitbrain.impl.server.agent_tokens import AgentTokens
@@ -132,14 +132,14 @@ async def test_the_catalog_is_repaired_whoever_has_lost_something(cluster: Any, 
         await put(agent, "service/register", {"Name": "web"})
 
         async def known() -> set[str]:
-            there = (await leader.request(OnNode("c1"))).result
+            there = (await leader.request(GetNodeContents("c1"))).result
             return set() if there is None else {one.id for one in there.services}
 
         async def knows(*ids: str) -> bool:
             return await known() == set(ids)
 
         await eventually(lambda: knows("web"), "it is registered")
-        node = (await leader.request(OnNode("c1"))).result.node
+        node = (await leader.request(GetNodeContents("c1"))).result.node
         assert (await leader.request(Register(node, (Service("c1", "stray", "stray"),)))).result == ""
         await leader.request(Deregister("c1", "web"))
         await put(agent, "service/register", {"Name": "cache"})
@@ -271,16 +271,18 @@ async def test_who_is_well_again_does_not_go_for_having_been_ill(
 @pytest.mark.parametrize(
     "probe",
     [
-        Probe("a", "a", http="http://h:99999/", interval_ns=1),
-        Probe("a", "a", http="http://[::1/", interval_ns=1),
-        Probe("a", "a", tcp="127.0.0.1:99999", interval_ns=1),
-        Probe("a", "a", script=("sh", "-c", "sleep 100; true"), interval_ns=1, timeout_ns=10**8),
-        Probe("a", "a", script=("sh", "-c", f"sleep {SECONDS} & exit 0"), interval_ns=1, timeout_ns=10**8),
+        CheckSpec("a", "a", http="http://h:99999/", interval_ns=1),
+        CheckSpec("a", "a", http="http://[::1/", interval_ns=1),
+        CheckSpec("a", "a", tcp="127.0.0.1:99999", interval_ns=1),
+        CheckSpec("a", "a", script=("sh", "-c", "sleep 100; true"), interval_ns=1, timeout_ns=10**8),
+        CheckSpec(
+            "a", "a", script=("sh", "-c", f"sleep {SECONDS} & exit 0"), interval_ns=1, timeout_ns=10**8
+        ),
     ],
     ids=["port", "bracket", "tcp", "slow", "left behind"],
 )
 async def test_whatever_a_check_is_told_to_ask_it_finds_something(
-    probe: Probe, tmp_path: Path, eventually: Any
+    probe: CheckSpec, tmp_path: Path, eventually: Any
 ) -> None:
     """What it raised ended it, and its status stayed for ever."""
     disk = SystemDisk(tmp_path)
@@ -418,7 +420,7 @@ async def test_what_comes_while_the_catalog_is_told_of_something_else_is_told_ne
         return Reply(None)
 
     disk = SystemDisk(tmp_path)
-    own = local.Local(config, system_ports(disk), catalog, list, AgentTokens(config.acl, disk))
+    own = local.LocalState(config, system_ports(disk), catalog, list, AgentTokens(config.acl, disk))
     await own.register(Service("c1", "first", "first"), ())
     telling = asyncio.create_task(own.keep_in_sync())
     try:
@@ -437,7 +439,7 @@ async def test_tags_that_others_have_changed_are_changed_once(cluster: Any, even
         given = {"Name": "web", "EnableTagOverride": True, "Tags": ["a"], "Check": check}
         await put(agent, "service/register", given)
         new = Service("c1", "web", "web", ("b",), enable_tag_override=True)
-        there = (await agent.request(OnNode("c1"))).result
+        there = (await agent.request(GetNodeContents("c1"))).result
         assert (await agent.request(Register(there.node, (new,), skip_node_update=True))).result == ""
         await agent.local._sync()
         assert agent.local.checks["service:web"].service_tags == ("b",)
@@ -504,10 +506,10 @@ async def test_local_script_checks_run_those_of_files_and_no_others(tmp_path: Pa
         return Reply(None)
 
     disk = SystemDisk(tmp_path)
-    own = local.Local(config, system_ports(disk), catalog, list, AgentTokens(config.acl, disk))
+    own = local.LocalState(config, system_ports(disk), catalog, list, AgentTokens(config.acl, disk))
     try:
         await eventually(lambda: own.checks["file"].status == "passing", "the script has run")
-        await own.add_check(Probe("file", "file", script=("false",), interval_ns=1))
+        await own.add_check(CheckSpec("file", "file", script=("false",), interval_ns=1))
         assert "not allowed" in own.checks["file"].output
     finally:
         own.close()

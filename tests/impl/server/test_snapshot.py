@@ -24,7 +24,7 @@ async def foreign(*keys: str) -> bytes:
     register = catalog.Register(catalog.Node("elsewhere", address="10.9.9.9"))
     for index, command in enumerate((register, *(Set(key, b"restored") for key in keys)), 1000):
         machine.apply(index, encode_command(command))
-    return await pack(Meta(machine.last_applied, 7, 0), machine.view().pieces())
+    return await pack(Meta(machine.last_applied, 7, 0), machine.view().encode_chunks())
 
 
 async def test_servers_that_are_written_to_go_over_to_a_restored_state_together(

@@ -18,9 +18,9 @@ from splitbrain.impl.ports import Address, Ports
 from splitbrain.impl.raft import Configuration, Server
 from splitbrain.impl.real_ports import system_ports
 from splitbrain.impl.requests import RequestFailed
-from splitbrain.impl.server.bootstrap import Begin
+from splitbrain.impl.server.bootstrap import Decided
 from splitbrain.impl.settings.files import validate
-from splitbrain.impl.tls.settings import BrokenTls, Contexts, Door, TlsConfig, read
+from splitbrain.impl.tls.settings import BrokenTls, Contexts, ProtocolConfig, TlsConfig, read
 from tests.support.agents import Node
 from tests.support.certificates import Authority
 from tests.support.wiretap import Tap
@@ -158,7 +158,7 @@ async def test_a_client_agent_has_no_say_in_how_the_cluster_begins(cluster: Any,
         server = c["s1"]
         client = c.add_node("c1", server=False, tls=ours.mutual("client.dc1.consul"))
         await client.start()
-        taken_over = Begin(Configuration((Server(server.config.node_id, f"{server.host}:8300"),)))
+        taken_over = Decided(Configuration((Server(server.config.node_id, f"{server.host}:8300"),)))
         with pytest.raises(RequestFailed, match="not a request"):
             await client.agent._router.call_server((server.host, 8300), taken_over)
         assert not server.agent.raft.configuration.servers
@@ -246,8 +246,8 @@ def test_a_door_takes_its_own_settings_then_the_defaults_then_the_old_keys() -> 
             "verify_server_hostname": True,
         }
     )
-    assert config.internal_rpc == Door(ca_file="old", cert_file="default", verify_incoming=True)
-    assert config.https == Door(ca_file="old", cert_file="own", verify_incoming=False)
+    assert config.internal_rpc == ProtocolConfig(ca_file="old", cert_file="default", verify_incoming=True)
+    assert config.https == ProtocolConfig(ca_file="old", cert_file="own", verify_incoming=False)
     assert config.verify_server_hostname
 
 
@@ -256,10 +256,10 @@ def test_servers_are_judged_by_the_authorities_that_were_named_for_them_alone(
 ) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", foreign.file)  # whom this machine trusts otherwise
     (tmp_path / "foreign.pem").write_bytes(Path(foreign.file).read_bytes())
-    https = Door(ca_file=foreign.file)
+    https = ProtocolConfig(ca_file=foreign.file)
 
     def trusted(ca_file: str = "", ca_path: str = "") -> list[str]:
-        door = Door(verify_outgoing=True, ca_file=ca_file, ca_path=ca_path)
+        door = ProtocolConfig(verify_outgoing=True, ca_file=ca_file, ca_path=ca_path)
         context = Contexts(TlsConfig(internal_rpc=door, https=https)).rpc_out
         assert context is not None and context.verify_mode is ssl.CERT_REQUIRED
         found = cast(Any, context.get_ca_certs())
@@ -274,17 +274,19 @@ def test_servers_are_judged_by_the_authorities_that_were_named_for_them_alone(
 def test_settings_that_would_seem_to_protect_are_refused(ours: Authority, foreign: Authority) -> None:
     good = ours.door("a")
     wrong: dict[str, Callable[[], object]] = {
-        r"tls.internal_rpc.verify_incoming: no CA": lambda: Door(verify_incoming=True),
-        r"tls.internal_rpc.verify_incoming: needs a cert": lambda: Door(
+        r"tls.internal_rpc.verify_incoming: no CA": lambda: ProtocolConfig(verify_incoming=True),
+        r"tls.internal_rpc.verify_incoming: needs a cert": lambda: ProtocolConfig(
             ca_file=ours.file, verify_incoming=True
         ),
-        r"tls.internal_rpc.verify_outgoing: no CA": lambda: Door(verify_outgoing=True),
+        r"tls.internal_rpc.verify_outgoing: no CA": lambda: ProtocolConfig(verify_outgoing=True),
         r"cert_file, key_file: .*: key values mismatch": lambda: replace(good, key_file=foreign.sign("a")[1]),
-        r"ca_file: missing.pem: No such file": lambda: Door(ca_file="missing.pem", verify_outgoing=True),
+        r"ca_file: missing.pem: No such file": lambda: ProtocolConfig(
+            ca_file="missing.pem", verify_outgoing=True
+        ),
     }
     for text, door in wrong.items():
         with pytest.raises(BrokenTls, match=text):
-            Contexts(TlsConfig(internal_rpc=cast(Door, door())))
+            Contexts(TlsConfig(internal_rpc=cast(ProtocolConfig, door())))
     with pytest.raises(BrokenTls, match="tls_min_version: 'SSLv3' is none of"):
         settings({"tls_min_version": "SSLv3"})
     with pytest.raises(BrokenTls, match="tls_cipher_suites: 'RC4' is none of"):

@@ -26,12 +26,12 @@ from splitbrain.impl.features.acl.queries import ReadOwnToken
 from splitbrain.impl.features.acl.rows import MANAGEMENT_ID, Token
 from splitbrain.impl.features.catalog import Node as CatalogNode
 from splitbrain.impl.features.catalog import Register, Service
-from splitbrain.impl.features.cluster import Name
+from splitbrain.impl.features.cluster import AssignClusterId
 from splitbrain.impl.features.datacenters import Datacenters
 from splitbrain.impl.features.events import Fire
 from splitbrain.impl.features.keyring import KeyringOperation
 from splitbrain.impl.features.kv import PAIRS, Get, Set
-from splitbrain.impl.features.query.rows import Failover, PreparedQuery, Put, Wanted
+from splitbrain.impl.features.query.rows import Failover, PreparedQuery, Put, ServiceQuery
 from splitbrain.impl.gossip import keys
 from splitbrain.impl.records import Event
 from splitbrain.impl.requests import Code, Options, Reply, RequestFailed
@@ -132,7 +132,7 @@ async def test_an_event_whose_answer_is_lost_between_datacenters_is_not_sent_aga
         here = dc1["s1"]
         await here.agent.request(Datacenters(), THERE)  # opens the connection
         (there,) = (
-            one for one in dc2.servers if one.host == here.agent.wan.servers("dc2").front().address[0]
+            one for one in dc2.servers if one.host == here.agent.wan.servers("dc2").first().address[0]
         )
         await dc1.switch.cut(there.host, here.host)
         event = msgspec.msgpack.encode(Event("00000000-0000-4000-8000-000000000001", "a"))
@@ -169,12 +169,12 @@ async def test_a_server_that_is_gone_is_not_asked_a_second_time(datacenters: Any
         assert here.agent.wan is not None
         servers = here.agent.wan.servers("dc2")
         assert servers is not None
-        first = servers.front()
+        first = servers.first()
         assert first is not None
         gone = next(node for node in dc2.nodes if node.host == first.address[0])
         await gone.stop()
         assert (await here.agent.request(Set("key", b"value"), THERE)).result
-        assert servers.front() != first
+        assert servers.first() != first
 
 
 async def test_where_nobody_answers_that_is_said_at_once(datacenters: Any) -> None:
@@ -306,7 +306,7 @@ async def test_a_cluster_that_has_another_id_since_a_recovery_is_the_same_to_the
 
         await eventually(lambda: len(clusters()) == 1 and "" not in clusters(), "they have an id")
         caplog.clear()
-        await leader.agent.request(Name("another", anew=True))  # as its leader does after a recovery
+        await leader.agent.request(AssignClusterId("another", anew=True))  # as after a recovery
         await eventually(lambda: clusters() == {"another"}, "everybody knows it")
         assert "another cluster" not in caplog.text
 
@@ -321,7 +321,7 @@ async def test_a_service_that_is_not_well_here_is_found_in_another_datacenter(da
         client = dc1["c1"].agent
         web = Register(CatalogNode("far", address="10.9.0.1"), (Service("far", "web", "web", port=80),))
         assert (await client.request(web, THERE)).result == ""
-        query = PreparedQuery("id", "web", service=Wanted("web", Failover(nearest_n=1)))
+        query = PreparedQuery("id", "web", service=ServiceQuery("web", Failover(nearest_n=1)))
         assert (await client.request(Put(query, is_new=True))).result == ""
 
         async def found() -> tuple[str, int, list[str]]:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from splitbrain.impl.state.result_cache import Remembered
+from splitbrain.impl.state.result_cache import ResultCache
 
 
 def test_an_answer_is_made_anew_for_another_version_or_if_others_were_asked_for_since() -> None:
-    remembered, made = Remembered(2), iter(range(100))
+    remembered, made = ResultCache(2), iter(range(100))
 
     def ask(question: str, version: int) -> int:
         return remembered.get(question, version, lambda: next(made))

@@ -34,9 +34,9 @@ def test_a_query_is_told_of_all_that_it_rests_on_and_of_nothing_else(store: Stor
     def query(store: Store) -> int:
         store[ROWS].get("a")
         store[SILENT].get("a")
-        return len(store[ROWS].under("b/"))
+        return len(store[ROWS].rows_under("b/"))
 
-    answer, seen = store.look(query)
+    answer, seen = store.run_tracked(query)
     woken: list[str] = []
     for register, name in seen:
         register(name, lambda name=name: woken.append(name))  # type: ignore[misc]
@@ -71,7 +71,7 @@ def test_rows_under_a_prefix_are_those_whose_keys_begin_with_it(names: set[str],
     for name in sorted(names):
         store[ROWS].put(1, Row(name))
     expected = sorted(name for name in names if name.startswith(prefix))
-    assert [row.name for row in store[ROWS].under(prefix)] == expected
+    assert [row.name for row in store[ROWS].rows_under(prefix)] == expected
 
 
 def test_a_snapshot_with_a_table_of_a_later_version_is_refused() -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from splitbrain.impl.features import kv
 from splitbrain.impl.features.kv import PAIRS, TOMBSTONES, Pair, Set
-from splitbrain.impl.features.txn import Failed, Operation, Outcome, Read, Transaction
+from splitbrain.impl.features.txn import Operation, OperationError, Outcome, Read, Transaction
 from splitbrain.impl.state import StateMachine, encode_command
 from tests.support import states
 
@@ -69,7 +69,7 @@ def test_an_operation_fails_in_consuls_words_and_nothing_of_the_transaction_is_l
         Operation("delete-tree", "b"),
         Operation("set", "b/2", b"again"),
     )
-    assert execute(state, operation, *changes) == Outcome(failures=(Failed(0, what),))
+    assert execute(state, operation, *changes) == Outcome(failures=(OperationError(0, what),))
     assert contents(state) == before
 
 
@@ -83,7 +83,9 @@ def test_operations_after_one_that_fails_run_all_the_same_and_every_failure_is_t
         Operation("get", "c"),
         Operation("check-not-exists", "a"),
     )
-    assert outcome == Outcome(failures=(Failed(0, 'key "c" doesn\'t exist'), Failed(3, 'key "a" exists')))
+    assert outcome == Outcome(
+        failures=(OperationError(0, 'key "c" doesn\'t exist'), OperationError(3, 'key "a" exists'))
+    )
 
 
 def test_all_changes_of_a_transaction_have_its_index(state: StateMachine) -> None:

@@ -34,7 +34,9 @@ class Mutant:
     def bug(self) -> str:
         """What is wrong, in a sentence or two: what the class says of itself."""
         module, _, name = self.name.rpartition(":")
-        return bugs.sentence(getattr(importlib.import_module(module), name) if module else bugs.known()[name])
+        return bugs.describe(
+            getattr(importlib.import_module(module), name) if module else bugs.list_bugs()[name]
+        )
 
     def plan(self) -> Plan:
         """The sweep that must find it, in the repository's root."""

@@ -16,7 +16,16 @@ from typing import Any
 
 from splitbrain.impl.features import COMMANDS, TABLES
 from splitbrain.impl.features.kv import Delete, Set
-from splitbrain.impl.gossip import LAN, Gossip, MemberChanged, SendDatagram, UserEvent, Warned, formulas, wire
+from splitbrain.impl.gossip import (
+    LAN,
+    Gossip,
+    LogWarning,
+    MemberChanged,
+    SendDatagram,
+    UserEvent,
+    formulas,
+    wire,
+)
 from splitbrain.impl.gossip.config import MILLISECOND, SECOND
 from splitbrain.impl.gossip.swim import VERSIONS
 from splitbrain.impl.gossip.wire import Ack, Alive, Dead, Ping
@@ -353,7 +362,7 @@ def news_in_any_order(system: System, seed: int) -> None:
     random.shuffle(news)
     news.sort(key=lambda each: not isinstance(each, Alive) or each.incarnation > 1)
     for time_ns, each in enumerate([*news, random.choice(news)]):
-        core.datagram(wire.packet([wire.encode(each)], checksum=False), ("10.0.0.3", 7946), time_ns)
+        core.on_datagram(wire.encode_packet([wire.encode(each)], checksum=False), ("10.0.0.3", 7946), time_ns)
         core.take()
     last = max(news, key=lambda each: (each.incarnation, isinstance(each, Dead)))
     member = core.member("n2")
@@ -396,13 +405,17 @@ def late_acks(system: System, seed: int) -> None:
     core = GossipInvariants().instrument(system.gossip)("n1", ("10.0.0.1", 7946), {}, LAN, Random(seed), 0)
     for number in range(2, 11):
         alive = Alive(1, f"n{number}", wire.address_bytes(f"10.0.0.{number}"), 7946, b"", VERSIONS)
-        core.datagram(wire.packet([wire.encode(alive)], checksum=False), (f"10.0.0.{number}", 7946), 0)
+        core.on_datagram(
+            wire.encode_packet([wire.encode(alive)], checksum=False), (f"10.0.0.{number}", 7946), 0
+        )
     acks: list[tuple[int, Ack]] = []
     while core.now_ns < formulas.detection_bound_ns(LAN, 10):
         now_ns = min([core.deadline_ns, *(due_ns for due_ns, _ in acks)])
         for due_ns, ack in acks:
             if due_ns <= now_ns:
-                core.datagram(wire.packet([wire.encode(ack)], checksum=False), ("10.0.0.3", 7946), now_ns)
+                core.on_datagram(
+                    wire.encode_packet([wire.encode(ack)], checksum=False), ("10.0.0.3", 7946), now_ns
+                )
         acks = [each for each in acks if each[0] > now_ns]
         core.tick(now_ns)
         for effect in core.take():
@@ -463,7 +476,7 @@ def a_storm_of_events(system: System, seed: int) -> None:
     for number in range(400):
         pool.input("n1", lambda agent, now_ns, number=number: agent.fire(str(number), b"", False, now_ns))  # type: ignore[misc]
     pool.run(5 * SECOND)
-    warnings = [each.effect.text for each in pool.happened if isinstance(each.effect, Warned)]
+    warnings = [each.effect.text for each in pool.happened if isinstance(each.effect, LogWarning)]
     _demand(not warnings, "Well-Formed Packets", "; ".join(warnings[:1]))
     reached = len([each for each in pool.happened if isinstance(each.effect, UserEvent)])
     _demand(reached >= 0.9 * 400 * len(names), "Spread", f"{reached} of {400 * len(names)} events arrived")
@@ -473,9 +486,9 @@ def a_name_is_claimed(system: System, seed: int) -> None:
     """Another node claims a live member's name. No member may accept the claim."""
     pool, _, _ = pool_of(system, seed, 4)
     claim = Alive(9, "n2", wire.address_bytes("10.9.9.9"), 7946, b"", VERSIONS)
-    packet = wire.packet([wire.encode(claim)], checksum=False)
+    packet = wire.encode_packet([wire.encode(claim)], checksum=False)
     before = pool.core("n1").member("n2")
-    pool.input("n1", lambda agent, now_ns: agent.datagram(packet, ("10.9.9.9", 7946), now_ns))
+    pool.input("n1", lambda agent, now_ns: agent.on_datagram(packet, ("10.9.9.9", 7946), now_ns))
     pool.run(2 * SECOND)
     after = pool.core("n1").member("n2")
     same = before and after and before.address == after.address

@@ -100,7 +100,9 @@ class Net:
     async def bind(self, name: str, port: int = 7001, to: str | None = None) -> Mailbox:
         mailbox = Mailbox(self.loop)
         remote = None if to is None else (f"10.0.0.{to[1:]}", port)
-        await self.on(name, self.port(name).datagrams(lambda: mailbox, ("0.0.0.0", port), remote))
+        await self.on(
+            name, self.port(name).open_datagram_endpoint(lambda: mailbox, ("0.0.0.0", port), remote)
+        )
         return mailbox
 
     async def until(self, seconds: float) -> None:

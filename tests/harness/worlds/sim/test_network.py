@@ -211,7 +211,7 @@ def test_a_datagram_that_is_too_large_is_not_sent_and_its_sender_is_told(on_net:
 
     async def scenario(net: Net) -> None:
         receiver, address = await net.bind("n2"), ("10.0.0.2", 7001)
-        socket = await net.on("n1", net.port("n1").datagrams(Sender, ("0.0.0.0", 7001)))
+        socket = await net.on("n1", net.port("n1").open_datagram_endpoint(Sender, ("0.0.0.0", 7001)))
         socket.sendto(b"a" * DATAGRAM_BYTES_MAX, address)
         socket.sendto(b"b" * (DATAGRAM_BYTES_MAX + 1), address)
         await net.until(1)
