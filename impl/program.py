@@ -148,16 +148,16 @@ class Program:
         try:
             written, warnings = load(self.arguments)
         except (UsageError, BrokenConfig) as error:
-            raise RequestFailed(f"the configuration stays as it was: {error}") from error
+            raise RequestFailed(f"the configuration was not reloaded: {error}") from error
         written = replace(written, node_id=written.node_id.lower() or agent.config.node_id)
         config, waiting = agent.config.apply_reload(written)
         try:
             contexts = Contexts(config.tls)  # Reread the certificates even if their paths are unchanged.
             await agent.local.reload_definitions(config)
         except BrokenTls as error:
-            raise RequestFailed(f"the configuration stays as it was: {error}") from error
+            raise RequestFailed(f"the configuration was not reloaded: {error}") from error
         except OSError as error:
-            raise RequestFailed(f"the configuration stays as it was: {explain(error)}") from error
+            raise RequestFailed(f"the configuration was not reloaded: {explain(error)}") from error
         agent.tls = contexts
         agent.config = config
         agent.tokens.configure(config.acl)
@@ -166,7 +166,7 @@ class Program:
         self.set_log_level(config.log_level)
         log.info("read the configuration again")
         if waiting:
-            warnings.append(f"only a restart changes {', '.join(waiting)}")
+            warnings.append(f"restart the agent to apply the changes to {', '.join(waiting)}")
         for warning in warnings:
             log.warning("%s", warning)
         return waiting

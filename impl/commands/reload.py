@@ -14,7 +14,7 @@ def _reload(given: Arguments) -> None:
     waiting = Client(given).request_json("PUT", "/v1/agent/reload")["AfterRestart"]
     print_line("Configuration reload triggered")
     if waiting:
-        print_line(f"Only a restart changes {', '.join(waiting)}")
+        print_line(f"Restart the agent to apply the changes to {', '.join(waiting)}")
 
 
 COMMANDS = (

@@ -26,7 +26,7 @@ from typing import Any, NamedTuple, NoReturn
 
 DEPTH_MAX = 64
 """The maximum nesting depth of objects and lists."""
-TOO_DEEP = f"there is something more than {DEPTH_MAX} deep in it"
+TOO_DEEP = f"a value is nested more than {DEPTH_MAX} levels deep"
 
 
 class HclError(ValueError):

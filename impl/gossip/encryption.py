@@ -89,7 +89,7 @@ class Keyring:
         from cryptography.exceptions import InvalidTag
 
         if len(data) < OVERHEAD_BYTES or data[0] > _UNPADDED:
-            raise Malformed("it is not encrypted, as this pool demands")
+            raise Malformed("it is not encrypted, but this pool requires encryption")
         nonce, sealed = data[1 : 1 + _NONCE_BYTES], data[1 + _NONCE_BYTES :]
         for cipher in self._ciphers:
             try:
@@ -124,7 +124,7 @@ class EncryptedStreamReader:
             return None
         if self._data[0] != Kind.ENCRYPT:
             if self._required:
-                raise Malformed("it is not encrypted, as this pool demands")
+                raise Malformed("it is not encrypted, but this pool requires encryption")
             self._plain = StreamReader()
             return self._plain.feed(bytes(self._data))
         header = bytes(self._data[:_HEADER_BYTES])

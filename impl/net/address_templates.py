@@ -109,7 +109,7 @@ def expand(text: str, machine: Sequence[Interface] | None = None) -> str:
         try:
             return _evaluate(template[1], list(found))
         except ValueError as error:
-            raise ValueError(f"{template[0]} is no template that is known here: {error}") from None
+            raise ValueError(f"{template[0]} is not a supported address template: {error}") from None
 
     return _TEMPLATE.sub(replace, text)
 

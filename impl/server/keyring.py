@@ -136,7 +136,7 @@ class PoolKeys:
                 changed = keys.CHANGES[question](self._keyring, keys.decode_request(payload))
                 await self._write(changed)
             except (KeyRefused, Malformed, OSError) as error:
-                self._log.error("the keyring stays as it was: %s", error)
+                self._log.error("the keyring was not changed: %s", error)
                 return KeyReport(False, str(error))
             self._keyring = changed
             return KeyReport(True)

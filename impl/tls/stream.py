@@ -206,7 +206,7 @@ class TlsProtocol(asyncio.Protocol):
 def explain(error: ssl.SSLError | ssl.CertificateError) -> str:
     """Return a readable message for a TLS error, without its location in the C source."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"its certificate is not good: {error.verify_message}"
+        return f"certificate verification failed: {error.verify_message}"
     return f"TLS: {(getattr(error, 'reason', None) or str(error)).lower().replace('_', ' ')}"
 
 

@@ -164,7 +164,10 @@ def test_a_wrong_flag_is_named(arguments: list[str], text: str) -> None:
             "ports.htp (did you mean ports.http?); invalid config key sever",
         ),
         ('{"ports": 8500}', "ports: 8500 is not one object"),
-        ('{"client_addr": "{{ GetHome }}"}', "client_addr: {{ GetHome }} is no template that is known here"),
+        (
+            '{"client_addr": "{{ GetHome }}"}',
+            "client_addr: {{ GetHome }} is not a supported address template",
+        ),
         ('{"addresses": {"dns": "unix:///x"}}', "addresses.dns: DNS cannot be on a unix socket"),
         ('{"start_join": ["10.0.0.1:0"]}', "start_join: '10.0.0.1:0': the port must be a number"),
         ('{"limits": {"kv_max_value_size": 33554433}}', "limits.kv_max_value_size: 33554433 is not between"),

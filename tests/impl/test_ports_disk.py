@@ -84,7 +84,7 @@ def test_a_name_that_would_leave_the_directory_is_refused(disk: SystemDisk, name
         lambda name: disk.append(name, b""),
         lambda n: disk.truncate(n, 0),
     ):
-        with pytest.raises(ValueError, match="cannot be a file's name"):
+        with pytest.raises(ValueError, match="is not a valid file name"):
             operation(name)
 
 

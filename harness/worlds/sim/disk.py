@@ -325,7 +325,8 @@ def _check_name(name: str) -> str:
     parts = name.split("/")
     if len(parts) > 2 or not all(part and not part.startswith(".") for part in parts):
         raise ValueError(
-            f"{name!r} cannot be a file's name: one slash at most, no part empty or with a dot in front"
+            f"{name!r} is not a valid file name: use at most one slash, "
+            "and no part that is empty or starts with a dot"
         )
     return name
 

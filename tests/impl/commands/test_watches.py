@@ -127,7 +127,7 @@ def test_handlers_and_checks_verify_https_unless_told_not_to(
             path, headers, body = calls.get(timeout=60)
             assert (path, headers["X-A"], json.loads(body)) == ("/hook", "b", {"consul": []})
             assert int(headers["X-Consul-Index"]) > 0
-            until(lambda: "the handler failed: its certificate is not good" in agent.log.read_text())
+            until(lambda: "the handler failed: certificate verification failed" in agent.log.read_text())
             assert "/hidden" not in agent.log.read_text()
             configure(
                 check={"name": "c", "http": url, "method": "POST", "interval": "1s", "tls_skip_verify": True}

@@ -111,7 +111,11 @@ async def test_a_parameter_that_makes_no_sense_is_refused(query: str, text: str)
 @pytest.mark.parametrize(
     ("encrypt", "inside", "outside"),
     [
-        ("", "it is not encrypted, as this pool demands", "it is encrypted, and this agent has no key"),
+        (
+            "",
+            "it is not encrypted, but this pool requires encryption",
+            "it is encrypted, and this agent has no key",
+        ),
         (NEW, "no installed key can decrypt it", "no installed key can decrypt it"),
     ],
 )

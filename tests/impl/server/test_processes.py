@@ -338,7 +338,7 @@ def test_configuration_files_are_read_again_and_wrong_ones_change_nothing(
     assert server.request("PUT", "/v1/agent/service/register", b'{"Name": "own"}')[0] == 200
     assert server.request("PUT", "/v1/agent/check/pass/service:both")[0] == 200
     write("warn", "both", "new", session_ttl_min="1s")
-    told = "Configuration reload triggered\nOnly a restart changes session_ttl_min\n"
+    told = "Configuration reload triggered\nRestart the agent to apply the changes to session_ttl_min\n"
     assert main(["reload", f"-http-addr={server.host}:8500"]) == 0
     assert capsys.readouterr().out == told
     assert services() == {"both", "new", "own"}
@@ -346,12 +346,12 @@ def test_configuration_files_are_read_again_and_wrong_ones_change_nothing(
     assert {id_: one["Status"] for id_, one in checks.items()} == {
         "service:both": "passing", "service:new": "critical"
     }  # fmt: skip
-    assert "[WARN]  agent: only a restart changes session_ttl_min" in server.log
+    assert "[WARN]  agent: restart the agent to apply the changes to session_ttl_min" in server.log
     assert "read the configuration again" not in server.log
 
     write("info", "new", retry_interval="soon")
     status, why = server.request("PUT", "/v1/agent/reload")
-    assert status == 500 and b"stays as it was: " in why and b"agent.json: retry_interval: " in why
+    assert status == 500 and b"was not reloaded: " in why and b"agent.json: retry_interval: " in why
     assert services() == {"both", "new", "own"}
     write("info", "new")
     server.process.send_signal(signal.SIGHUP)

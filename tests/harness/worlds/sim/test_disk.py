@@ -115,9 +115,9 @@ def test_missing_files_and_impossible_names_are_the_errors_that_a_real_disk_give
                 await disk.sync(name)
         for name in ("", ".hidden", "..", "a/b/c", "../b", "a/.b"):
             for call in (disk.read, disk.remove, lambda name: disk.append(name, b"")):
-                with pytest.raises(ValueError, match="cannot be a file's name"):
+                with pytest.raises(ValueError, match="is not a valid file name"):
                     call(name)
-            with pytest.raises(ValueError, match="cannot be a file's name"):
+            with pytest.raises(ValueError, match="is not a valid file name"):
                 await disk.replace(name, b"")
 
     simulate(scenario)
