@@ -89,7 +89,7 @@ class _RaftLink:
             self._waiting.clear()
             if self._reachable:
                 self._reachable = False
-                log.warning("cannot reach %s:%d: %s", *self.address, error or "no answer")
+                log.warning("cannot reach %s:%d: %s", *self.address, str(error) or "no answer")
             return
         finally:
             self._connecting = None

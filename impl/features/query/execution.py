@@ -189,7 +189,7 @@ async def fail_over(
             async with asyncio.timeout(FAILOVER_TIMEOUT_SECONDS):
                 instances = (await server.request(request, elsewhere)).result
         except (RequestFailed, TimeoutError) as error:
-            log.warning("%s in %s: %s", found.query.service.service, datacenter, error or "no answer")
+            log.warning("%s in %s: %s", found.query.service.service, datacenter, str(error) or "no answer")
             continue
         found = msgspec.structs.replace(found, instances=instances, datacenter=datacenter)
         if instances:

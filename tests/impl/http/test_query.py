@@ -257,6 +257,19 @@ def test_a_service_that_is_not_well_here_is_looked_for_elsewhere(
     assert {one["Node"]["Datacenter"] for one in answer["Nodes"]} <= {datacenter}
 
 
+def test_a_failover_timeout_is_logged_with_a_reason(caplog: pytest.LogCaptureFixture) -> None:
+    class TimingOut(Datacenters):
+        async def request(self, request: Request[Any], options: Options) -> Reply[Any]:
+            if options.datacenter:
+                raise TimeoutError
+            return await super().request(request, options)
+
+    api = Api(TimingOut({"dc2": "x"}))
+    define(api, Failover={"NearestN": 1})
+    api("GET", "/v1/query/q/execute")
+    assert "web in dc2: no answer" in caplog.messages
+
+
 def test_nobody_else_is_asked_while_somebody_is_well_here() -> None:
     api = Api(Datacenters({"dc2": "x"}))
     put(api, Register(Node("a", address="10.0.0.1"), (Service("a", "web", "web"),)))

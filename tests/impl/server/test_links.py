@@ -112,6 +112,18 @@ async def test_attempts_to_reach_a_peer_that_is_cut_off_do_not_pile_up(
     links.close()
 
 
+async def test_a_connect_timeout_is_logged_with_a_reason(
+    ports: Ports, network: CountingNetwork, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(links_module, "CONNECT_TIMEOUT_NS", 0)
+    network.hangs = True
+    links = RaftLinks(ports, lambda server: ("127.0.0.1", 1))
+    links.send(message(1))
+    await links._links["s2"]._connecting
+    assert "cannot reach 127.0.0.1:1: no answer" in caplog.messages
+    links.close()
+
+
 async def test_a_refused_connection_is_not_tried_again_at_once(
     ports: Ports, network: CountingNetwork
 ) -> None:
