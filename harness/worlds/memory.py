@@ -126,7 +126,6 @@ class MemoryCluster(BaseCluster):
         self._notify_change()
 
     async def resume(self, node: str) -> None:
-        self._require_running(node)
         self._paused.discard(node)
         self._notify_change()
 
