@@ -70,6 +70,8 @@ class DnsConfig:
     services."""
     only_passing: bool = False
     """Whether to omit instances with a warning status, in addition to critical ones."""
+    enable_truncate: bool = False
+    """Whether to set the TC flag when only some answers fit, which makes clients retry over TCP."""
 
     def service_ttl(self, service: str) -> int:
         if service in self.service_ttls:

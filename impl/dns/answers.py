@@ -147,11 +147,12 @@ async def respond(
         else:
             response.set_rcode(dns.rcode.REFUSED)
     if stream:
-        return _encode_to_fit(response, found, STREAM_BYTES_MAX)
-    if query.edns >= 0:
-        room = min(max(query.payload, PLAIN_DATAGRAM_BYTES), DATAGRAM_BYTES_MAX)
-        return _encode_to_fit(response, found, room)
-    return _encode_to_fit(response, found[:PLAIN_ANSWERS_MAX], PLAIN_DATAGRAM_BYTES)
+        room, count_max = STREAM_BYTES_MAX, len(found)
+    elif query.edns >= 0:
+        room, count_max = min(max(query.payload, PLAIN_DATAGRAM_BYTES), DATAGRAM_BYTES_MAX), len(found)
+    else:
+        room, count_max = PLAIN_DATAGRAM_BYTES, PLAIN_ANSWERS_MAX
+    return _encode_to_fit(response, found, room, count_max, enable_truncate=agent.config.dns.enable_truncate)
 
 
 def _format_error_response(wire: bytes) -> bytes | None:
@@ -161,10 +162,23 @@ def _format_error_response(wire: bytes) -> bytes | None:
     return wire[:2] + bytes([0x80 | (wire[2] & 0x78), dns.rcode.FORMERR]) + bytes(8)
 
 
-def _encode_to_fit(response: dns.message.Message, found: Sequence[AnswerRecords], room: int) -> bytes:
-    """Encode the response with as many answers as fit into `room` bytes. Any subset is a valid response."""
-    count = min(len(found), room // RECORD_BYTES_MIN)
+def _encode_to_fit(
+    response: dns.message.Message,
+    found: Sequence[AnswerRecords],
+    room: int,
+    count_max: int,
+    *,
+    enable_truncate: bool,
+) -> bytes:
+    """Encode the response with as many answers as fit into `room` bytes, up to `count_max`.
+
+    Any subset of the answers is a valid response. So, as in Consul, omitting some sets the TC flag only with
+    `enable_truncate`. Omitting all of them always sets it, because the client must then use TCP.
+    """
+    count = min(len(found), count_max, room // RECORD_BYTES_MIN)
     while True:
+        if count < len(found) and (enable_truncate or not count):
+            response.flags |= dns.flags.TC
         some = found[:count]
         response.answer = _group_rrsets(one.answer for one in some)
         response.additional = _group_rrsets(one.additional for one in some if one.additional is not None)
@@ -176,8 +190,6 @@ def _encode_to_fit(response: dns.message.Message, found: Sequence[AnswerRecords]
             continue
         if len(wire) <= room or not count:
             return wire
-        if count == 1:
-            response.flags |= dns.flags.TC  # not even one answer fits, so the client must use TCP
         count = min(count - 1, count * room // len(wire))
 
 

@@ -342,7 +342,7 @@ KEYS: dict[str, Key] = {
     "dns_config.a_record_limit": _ignored_key(NOT_ADJUSTABLE, NUMBER, 0),
     "dns_config.udp_answer_limit": _ignored_key(NOT_ADJUSTABLE, NUMBER, 3),
     "dns_config.disable_compression": _ignored_key(NOT_ADJUSTABLE, SWITCH, False),
-    "dns_config.enable_truncate": _ignored_key("a truncated answer is always marked", SWITCH, True),
+    "dns_config.enable_truncate": _switch_key("Set the TC flag on a response that omits answers"),
     "dns_config.recursor_strategy": _ignored_key("foreign names are not resolved", TEXT),
     "dns_config.recursor_timeout": _ignored_key("foreign names are not resolved", DURATION),
     "dns_config.enable_additional_node_meta_txt": _ignored_key("names have no metadata", SWITCH, False),

@@ -487,6 +487,7 @@ def _read_dns(read: _SettingsReader, clients: tuple[str, ...]) -> DnsConfig:
             for name, text in read.get_mapping("dns_config.service_ttl").items()
         },
         only_passing=read.get_bool("dns_config.only_passing"),
+        enable_truncate=read.get_bool("dns_config.enable_truncate"),
     )
 
 

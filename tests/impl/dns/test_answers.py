@@ -24,6 +24,7 @@ from splitbrain.impl.features.query.rows import Dns, PreparedQuery, Put, Service
 from splitbrain.impl.gossip import Coordinate
 from splitbrain.impl.records import NodeCoordinate
 from splitbrain.impl.requests import DEFAULT
+from splitbrain.impl.settings.load import load
 from tests.impl.http.conftest import FakeAgent
 
 
@@ -149,6 +150,37 @@ def test_as_many_answers_come_as_there_is_room_for(resolver: Resolver) -> None:
     assert 5 < len(some.answer[0]) < 300
     assert {data.target for data in some.answer[0]} == {one.name for one in some.additional}
     assert len(some.to_wire()) <= 1232
+
+
+@pytest.mark.parametrize("enabled", [False, True])
+def test_omitted_answers_set_the_tc_flag_only_with_enable_truncate(resolver: Resolver, enabled: bool) -> None:
+    resolver.configure(enable_truncate=enabled)
+    for number in range(50):
+        resolver.register("db1", "10.1.0.1", Service("db1", f"m{number}", "many", address=f"10.2.0.{number}"))
+
+    def is_truncated(name: str, **how: Any) -> bool:
+        return bool(resolver.ask(name, **how).flags & dns.flags.TC)
+
+    assert is_truncated("many.service.consul") == enabled  # over the limit of three answers
+    assert is_truncated("many.service.consul", edns=600) == enabled  # over the size
+    assert not is_truncated("many.service.consul", edns=4096)
+    assert not is_truncated("many.service.consul", stream=True)
+    assert not is_truncated("web.service.consul")
+    assert not is_truncated("missing.service.consul")
+
+
+def test_the_tc_flag_is_always_set_when_no_answer_fits(resolver: Resolver) -> None:
+    resolver.register("big", "10.1.0.9", meta={"note": "x" * 500})
+    response = resolver.ask("big.node.consul", "TXT")
+    assert response.flags & dns.flags.TC and not response.answer
+
+
+@pytest.mark.parametrize("enabled", [False, True])
+def test_enable_truncate_is_read_without_a_warning(enabled: bool) -> None:
+    setting = f"dns_config {{ enable_truncate = {str(enabled).lower()} }}"
+    config, warnings = load(["-dev", "-hcl", setting])
+    assert config.dns.enable_truncate == enabled
+    assert not [warning for warning in warnings if "enable_truncate" in warning]
 
 
 def test_a_cluster_without_an_answer_is_a_failure_and_no_missing_name(resolver: Resolver) -> None:
