@@ -17,7 +17,15 @@ from splitbrain._compat.moved import MOVED, MOVED_NAMES, TOP_LEVEL
 
 pytestmark = pytest.mark.filterwarnings(r"ignore:splitbrain\.:DeprecationWarning")
 
-UNRELATED = {"harness.systems.galera.KEPT"}
+UNRELATED = {
+    "harness.systems.galera.KEPT",
+    "impl.features.query.execution.Found",
+    "impl.features.txn.Found",
+    "impl.raft.membership.changed",
+    "impl.server.bootstrap.Ledger",
+    "impl.server.recovery.KEPT",
+    "impl.server.requests.Order",
+}
 """Removed names that newer code happens to use for something else."""
 
 
