@@ -1,10 +1,11 @@
-"""The timeline of faults: what the nemesis had done to the cluster at each time, read from the history alone.
+"""The timeline of faults: the state in which the nemesis had left the cluster at each time, from the history
+alone.
 
 Rules
 -----
-1. A fault begins somewhere between the two events of the operation that causes it, and ends likewise. So the
-   cluster's condition is known from a nemesis operation's completion to the next one's invocation; in between
-   it is in doubt, and belongs to no `Condition`.
+1. A fault begins, and ends, somewhere between the two events of its operation. So the cluster's condition is
+   known from one nemesis operation's completion to the next one's invocation. The time during an operation
+   belongs to no `Condition`.
 2. The record of a fault's kind (`harness.faults.kinds`) says what its values mean. The package `nemesis`
    documents their form. Any completion may also name the nodes that the operation `restarted`.
 3. While a fault lasts whose victims are not known, no node is known to run or to reach another
@@ -24,7 +25,7 @@ from splitbrain.harness.faults.kinds import KILL, KINDS, FaultKind, kind_of
 from splitbrain.harness.history import COMPARE, History, Op
 
 Link = tuple[str, str]
-"""A directed pair of nodes: what the first sends, the second does not receive."""
+"""A directed link, as (sender, receiver)."""
 
 TOLD_LATER = ("fell", "lacked", "done", "refused")
 """Fields that the stop of a fault adds to its value: the nodes that reached a crash point, hit a limit, or
@@ -54,21 +55,22 @@ FAULTS = frozenset(f for kind in KINDS.values() for f in (kind.start, kind.stop)
 
 
 def began_ns(begun: Op, completed: Op) -> int:
-    """When the operation did what it did: at its end, unless it says how long it `waited` for whom it hit.
+    """Return when a nemesis operation took effect.
 
-    That is for whatever takes a while, as a restart of all nodes in turn.
+    That is its completion, unless its value says how long it `waited` for its target. A long operation, such
+    as a rolling restart, takes effect right after that wait.
     """
     waited = completed.value.get("waited") if isinstance(completed.value, dict) else None
     return begun.time + round(waited * 1e9) if isinstance(waited, int | float) else completed.time
 
 
 def is_fault(f: str) -> bool:
-    """Whether the function begins or ends a fault, of whatever kind."""
+    """Return whether the function starts or stops a fault of any kind."""
     return f.startswith(("start-", "stop-"))
 
 
 def is_start(f: str) -> bool:
-    """Whether the function begins a fault."""
+    """Return whether the function starts a fault."""
     return f.startswith("start-")
 
 
@@ -77,7 +79,7 @@ def kind_name(f: str) -> str:
     return f.partition("-")[2] if is_fault(f) else f
 
 
-def _names(value: Any, field: str) -> frozenset[str] | None:
+def _read_nodes(value: Any, field: str) -> frozenset[str] | None:
     """Return the nodes that a field of a value lists; None if the field is missing or has another form."""
     listed = value.get(field) if isinstance(value, Mapping) else None
     if isinstance(listed, list | tuple) and all(isinstance(name, str) for name in listed):
@@ -98,30 +100,30 @@ def links_in(value: Any, field: str) -> frozenset[Link] | None:
 
 @dataclass(frozen=True, slots=True)
 class Condition:
-    """What is cut, dead and paused for a while."""
+    """The cut links, dead nodes and paused nodes during one stretch of time."""
 
     begin_ns: int
-    """Completion of the operation that brought it about; the start of the run for the first."""
+    """The completion of the operation that caused this condition; 0 for the first condition."""
     end_ns: int
-    """Invocation of the operation that ended it; the last event for the last."""
+    """The invocation of the operation that ended this condition; the last event for the last condition."""
     cut: frozenset[Link] = frozenset()
     dead: frozenset[str] = frozenset()
     paused: frozenset[str] = frozenset()
     vague: frozenset[str] = frozenset()
-    """What else goes on of which nobody knows whom it hits when."""
+    """The active kinds of fault whose victims and times the history does not record."""
 
     @property
     def whole(self) -> bool:
-        """Nothing is broken."""
+        """Whether no fault is active."""
         return not (self.cut or self.dead or self.paused or self.vague)
 
     def running(self, nodes: Iterable[str]) -> list[str]:
         return [node for node in nodes if node not in self.dead and node not in self.paused]
 
     def components(self, nodes: Iterable[str]) -> Iterator[frozenset[str]]:
-        """The running nodes in groups that nothing passes between, in either direction.
+        """Yield the connected components of the running nodes. A link in either direction connects two nodes.
 
-        None at all while something vague goes on: nobody knows.
+        Yield nothing while a `vague` fault is active, because the components are unknown then.
         """
         left = [] if self.vague else self.running(nodes)
         while left:
@@ -145,15 +147,16 @@ class Fault:
     """One fault from its beginning to its end."""
 
     kind: str
-    """"partition", "kill", ...: what its functions are called after `start-` and `stop-`."""
+    """The name in its functions after `start-` and `stop-`, such as "partition" or "kill"."""
     begin_ns: int
-    """`began_ns` of the operation that did it."""
+    """When its start took effect (`began_ns`)."""
     end_ns: int
-    """Invocation of the operation that ended it, or the last event."""
+    """The invocation of the operation that ended it, or the last event."""
     value: Any
-    """What was done, in full; and of `TOLD_LATER` what its end tells."""
+    """The value of its start's completion, with the `TOLD_LATER` fields of its stop."""
     leaders: tuple[tuple[int, str | None], ...] = ()
-    """Who led from when on, as the system said while it lasted; None: nobody that was known."""
+    """Each leader that the system named during the fault, with its time. None means that it named no
+    leader."""
 
     @property
     def effects(self) -> FaultKind:
@@ -163,15 +166,15 @@ class Fault:
     @property
     def nodes(self) -> frozenset[str]:
         """The nodes that its value names as hit."""
-        return _names(self.value, "nodes") or frozenset()
+        return _read_nodes(self.value, "nodes") or frozenset()
 
 
 def conditions(history: History) -> list[Condition]:
-    """The cluster's conditions in order of time; what is between two of them is in doubt."""
+    """Return the cluster's conditions in order of time. The state between two of them is unknown."""
     end_ns = int(history.time[-1]) if len(history) else 0
     found: list[Condition] = []
     current = Condition(0, end_ns)
-    for begun, _, after in _operations(history):
+    for begun, _, after in _replay_faults(history):
         found.append(replace(current, end_ns=begun.time))
         if after is None:
             return found
@@ -179,8 +182,9 @@ def conditions(history: History) -> list[Condition]:
     return [*found, replace(current, end_ns=max(end_ns, current.begin_ns))]
 
 
-def _operations(history: History) -> Iterator[tuple[Op, Op | None, Condition | None]]:
-    """What the nemesis did: both events, and the condition that they left; None once nobody knows it."""
+def _replay_faults(history: History) -> Iterator[tuple[Op, Op | None, Condition | None]]:
+    """Yield each start and stop of a fault: its invocation, its completion, and the resulting condition or
+    None."""
     current: Condition | None = Condition(0, 0)
     for begun, completed in history.nemesis:
         if is_fault(begun.f):
@@ -189,8 +193,8 @@ def _operations(history: History) -> Iterator[tuple[Op, Op | None, Condition | N
 
 
 def meant(value: Any) -> str | None:
-    """Whom a fault was to hit, and what was to happen there if its kind has several things: "one (rotten)".
-    None if its completion names nobody."""
+    """Return a fault's target and, if it has one, its variant: "one (rotten)". Return None if it names no
+    target."""
     if not isinstance(value, Mapping) or not isinstance(target := value.get("target"), str):
         return None
     how = next((value[name] for name in ("condition", "change", "step") if name in value), None)
@@ -198,19 +202,19 @@ def meant(value: Any) -> str | None:
 
 
 def hits(value: Any) -> bool:
-    """Whether a fault that was done, as its completion says it, was done to anything.
+    """Return whether a fault affected anything, according to the value of its completion.
 
-    Who was to be hit may not have been running, and what was to rot or to be reset may not have been there.
-    Traps hit those who fall into them, and the leader that is killed to have others vote; too little of
-    something those who had `lacked` it. What happens to a disk on which there is nothing happens to nobody.
+    Its target may have been down, or had no data to damage or no connection to reset. A crash point affects
+    the nodes that reach it, and the leader that is killed to cause an election. A resource limit affects the
+    nodes that hit it. A disk fault does not affect a node that has never written to its disk.
     """
     if not isinstance(value, Mapping):
         return True
     for field in ("lacked", "done"):
         if field in value:
             return bool(value[field])
-    unwritten = _names(value, "unwritten")
-    if unwritten is not None and (_names(value, "nodes") or frozenset()) <= unwritten:
+    unwritten = _read_nodes(value, "unwritten")
+    if unwritten is not None and (_read_nodes(value, "nodes") or frozenset()) <= unwritten:
         return bool(value.get("leader"))
     if "fell" in value:
         return bool(value["fell"] or value.get("leader"))
@@ -224,29 +228,29 @@ def hits(value: Any) -> bool:
 
 
 def faults(history: History) -> list[Fault]:
-    """Every fault that was done, in the order of their beginnings.
+    """Return all faults that were injected, ordered by their beginnings.
 
-    One ends with the `stop-` of its kind, with the next of its kind, which takes its place, with whatever
-    else undoes it, or with the run.
+    A fault ends with the stop of its kind, with the next start of its kind, with any other operation that
+    undoes it, or with the run.
     """
     found: list[Fault] = []
     lasting: dict[str, int] = {}
     leaders: list[tuple[int, str | None]] = []
-    for begun, completed, condition in _operations(history):
+    for begun, completed, condition in _replay_faults(history):
         verb, _, kind = begun.f.partition("-")
         for other, number in list(lasting.items()):
             if other == kind:
-                found[lasting.pop(other)] = _ended(found[number], begun, completed)
-            elif condition is not None and not _lasts(found[number], condition):
-                found[lasting.pop(other)] = _ended(found[number], begun, None)
+                found[lasting.pop(other)] = _end_fault(found[number], begun, completed)
+            elif condition is not None and not _is_still_active(found[number], condition):
+                found[lasting.pop(other)] = _end_fault(found[number], begun, None)
         if completed is None or completed.error is not None:
             continue
         if verb == "start":
             lasting[kind] = len(found)
             found.append(Fault(kind, began_ns(begun, completed), int(history.time[-1]), completed.value))
         else:
-            leaders += _leaders(completed.value)
-    return [replace(one, leaders=_changes(leaders, one)) for one in found]
+            leaders += _read_leader_changes(completed.value)
+    return [replace(one, leaders=_select_leader_changes(leaders, one)) for one in found]
 
 
 def election_kills(history: History) -> Iterator[Fault]:
@@ -255,7 +259,11 @@ def election_kills(history: History) -> Iterator[Fault]:
         value = completed.value if completed is not None and isinstance(completed.value, dict) else {}
         deposed = value.get("deposed")
         leader = deposed.get("leader") if isinstance(deposed, dict) else None
-        if completed is not None and isinstance(leader, str) and leader in (_names(value, "restarted") or ()):
+        if (
+            completed is not None
+            and isinstance(leader, str)
+            and leader in (_read_nodes(value, "restarted") or ())
+        ):
             yield Fault(KILL.name, begun.time, completed.time, {"nodes": [leader]})
 
 
@@ -277,7 +285,7 @@ def _has_mattered(fault: Fault, known: Iterable[Condition]) -> bool:
     return length - down >= max(INSTANT_NS, min(WORKING_NS, length // 2))
 
 
-def _leaders(value: Any) -> Iterator[tuple[int, str | None]]:
+def _read_leader_changes(value: Any) -> Iterator[tuple[int, str | None]]:
     """Yield the changes of leader that a stop's completion lists, with their times in nanoseconds."""
     changes = value.get("leaders") if isinstance(value, dict) else None
     for change in changes if isinstance(changes, list | tuple) else ():
@@ -286,24 +294,26 @@ def _leaders(value: Any) -> Iterator[tuple[int, str | None]]:
                 yield round(seconds * 1e9), node
 
 
-def _ended(fault: Fault, begun: Op, told: Op | None) -> Fault:
-    """The fault with its end, and with whatever that tells of it."""
+def _end_fault(fault: Fault, begun: Op, told: Op | None) -> Fault:
+    """Return the fault with its end time, and with the `TOLD_LATER` fields of its stop."""
     value = fault.value
     if told is not None and isinstance(told.value, dict) and isinstance(value, dict):
         value = {**value, **{name: told.value[name] for name in TOLD_LATER if name in told.value}}
     return replace(fault, end_ns=begun.time, value=value)
 
 
-def _lasts(fault: Fault, condition: Condition) -> bool:
-    """Whether anything of the fault is left in the cluster's condition."""
+def _is_still_active(fault: Fault, condition: Condition) -> bool:
+    """Return whether the fault still affects any node in this condition."""
     effects = fault.effects
     if not (effects.kills or effects.pauses):
         return True
     return not fault.nodes.isdisjoint(condition.paused if effects.pauses else condition.dead)
 
 
-def _changes(leaders: Iterable[tuple[int, str | None]], fault: Fault) -> tuple[tuple[int, str | None], ...]:
-    """Of what was said while the fault lasted, the first and whatever was new."""
+def _select_leader_changes(
+    leaders: Iterable[tuple[int, str | None]], fault: Fault
+) -> tuple[tuple[int, str | None], ...]:
+    """Return the first leader that was named during the fault, and each later change."""
     said: list[tuple[int, str | None]] = []
     for at, node in leaders:
         if fault.begin_ns <= at <= fault.end_ns and (not said or said[-1][1] != node):
@@ -317,12 +327,12 @@ def after(current: Condition, completed: Op) -> Condition | None:
     if completed.error is not None or not isinstance(value, dict):
         return None
     kind = kind_of(kind_name(completed.f), value if starts else None)
-    nodes = _names(value, "nodes")
+    nodes = _read_nodes(value, "nodes")
     cut = links_in(value, "cut") if kind.cuts else current.cut
     if cut is None or kind.damages_disk or (nodes is None and (kind.kills or kind.pauses)):
         return None
     nodes = nodes or frozenset()
-    restarted = _names(value, "restarted") or frozenset()
+    restarted = _read_nodes(value, "restarted") or frozenset()
     dead, paused, vague = current.dead - restarted, current.paused - restarted, current.vague
     if not kind.victims_known:
         vague = vague | {kind.name} if starts else vague - {kind.name}
@@ -339,8 +349,8 @@ def after(current: Condition, completed: Op) -> Condition | None:
 
 
 def last_heal_ns(history: History) -> int | None:
-    """When the last fault was over: the cluster is whole from then to the end. None if it is not whole at the
-    end, or if one cannot tell."""
+    """Return the time from which on no fault was active. Return None if one is active at the end, or may
+    be."""
     known = conditions(history)
     faults = [pair for pair in history.nemesis if is_fault(pair[0].f)]
     if len(known) != len(faults) + 1 or not known[-1].whole:
@@ -358,7 +368,7 @@ def first_beyond_links(history: History) -> Op | None:
     for begun, completed in history.nemesis:
         if begun.f in OBSERVATIONS or (is_fault(begun.f) and not is_start(begun.f)):
             continue
-        restarted = completed is not None and _names(completed.value, "restarted")
+        restarted = completed is not None and _read_nodes(completed.value, "restarted")
         if restarted or not kind_of(kind_name(begun.f)).affects_only_links:
             return begun
     return None
@@ -383,8 +393,8 @@ class Restarts:
                 continue
             starts = is_start(begun.f)
             kind = kind_of(kind_name(begun.f), (value or {}) if starts else None)
-            nodes = _names(value, "nodes")
-            if kind.restarts == "during the operation" or _names(value, "restarted"):
+            nodes = _read_nodes(value, "nodes")
+            if kind.restarts == "during the operation" or _read_nodes(value, "restarted"):
                 self._unseen.append((begun.index, end))
             if not starts and kind.name in lasting:
                 self._unseen.append((lasting.pop(kind.name), end))

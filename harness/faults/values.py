@@ -1,9 +1,8 @@
-"""What an order to a nemesis says when it spells out what to do, in place of a specification: whether it can
-be done.
+"""Validates the explicit values of nemesis operations, which name nodes and links instead of a target.
 
-A specification means something in any cluster. A value in full (what a completion says: the package `nemesis`
-has the table) names nodes, links and numbers, and comes from a file that somebody may have written by hand: a
-node that is not there would be hit by nothing, and that would count as a fault.
+A target has a meaning in any cluster. An explicit value has the form of a completion (the package `nemesis`
+has the table), and may come from a hand-written scenario. A fault on a node that does not exist would do
+nothing, and still count as a fault.
 """
 
 from __future__ import annotations
@@ -40,12 +39,12 @@ class _Traps(_Nodes):
 
 
 class Repeats(msgspec.Struct):
-    """What of a network's fault happens again and again, each time after so many seconds; 0: nothing does."""
+    """The periods, in seconds, of the repeating parts of a network fault. 0 means that the part is absent."""
 
     flap_seconds: Seconds = 0.0
-    """Links are shaped, and then ordinary."""
+    """The time after which the links switch between faulty and normal."""
     reset_seconds: Seconds = 0.0
-    """The streams that stand there are reset."""
+    """The time between two resets of the links' connections."""
 
 
 Links = Literal["all", "one", "leader", "to-one", "from-one", "pair", "half", "between"]
@@ -81,8 +80,9 @@ _WITH_DETAILS: Mapping[str, type[msgspec.Struct]] = {
     kinds.MAINTENANCE.start: _Work,
 }
 
-_IN_FULL = {kind.start: _WITH_DETAILS.get(kind.start, _Nodes) for kind in kinds.KINDS.values()}
-"""What is needed of a value; what else is in it (`target`, `note`, ...) is for the history alone."""
+_EXPLICIT_VALUES = {kind.start: _WITH_DETAILS.get(kind.start, _Nodes) for kind in kinds.KINDS.values()}
+"""The required fields of each start's explicit value. Others, such as `target` and `note`, are only
+recorded."""
 
 OBSERVED = frozenset({"restarted", "lookups", "unverified"})
 """Fields that the run adds to the value of any fault. They are no part of an order."""
@@ -91,12 +91,13 @@ _OF_MOMENT = frozenset({"moment", "waited", "missed", "deposed"})
 _NO_SHAPE = frozenset(
     {"links", "target", "note", "reset", *Repeats.__struct_fields__, *OBSERVED, *_OF_MOMENT}
 )
-"""In a value of the network's."""
+"""The fields of a network fault's value that are not fields of `Shape`."""
 
 
 def wrong(f: str, value: Any, nodes: Collection[str]) -> str | None:
-    """Why a value in full cannot be done to these nodes; None if it can, or is no value in full."""
-    kind = _IN_FULL.get(f)
+    """Return why an explicit value is impossible on these nodes. Return None if it is valid, or is only a
+    target."""
+    kind = _EXPLICIT_VALUES.get(f)
     if kind is None or not isinstance(value, Mapping):
         return None
     try:
@@ -105,9 +106,9 @@ def wrong(f: str, value: Any, nodes: Collection[str]) -> str | None:
         return str(error)
     match order:
         case _Links():
-            return _wrong_links(order.cut, nodes)
+            return _find_unknown_link(order.cut, nodes)
         case _Shaped():
-            if not isinstance(order.links, str) and (why := _wrong_links(order.links, nodes)):
+            if not isinstance(order.links, str) and (why := _find_unknown_link(order.links, nodes)):
                 return why
             try:
                 shape_of(value)
@@ -115,17 +116,19 @@ def wrong(f: str, value: Any, nodes: Collection[str]) -> str | None:
                 return str(error)
             return None
         case _Clocks():
-            return _wrong_nodes(order.clocks, nodes) or _wrong_fields(Skew, order.clocks.values())
+            return _find_unknown_node(order.clocks, nodes) or _find_invalid_fields(
+                Skew, order.clocks.values()
+            )
         case _Traps() if order.leader is not None and order.absence is None:
             return "a leader that is killed needs its `absence`, in seconds"
         case _Traps() if order.leader is not None:
-            return _wrong_nodes([*order.nodes, order.leader], nodes)
+            return _find_unknown_node([*order.nodes, order.leader], nodes)
         case _Nodes():
-            return _wrong_nodes(order.nodes, nodes)
+            return _find_unknown_node(order.nodes, nodes)
     raise AssertionError(order)
 
 
-def _wrong_fields(kind: Callable[..., object], values: Iterable[Mapping[str, Any]]) -> str | None:
+def _find_invalid_fields(kind: Callable[..., object], values: Iterable[Mapping[str, Any]]) -> str | None:
     for fields in values:
         try:
             kind(**fields)
@@ -135,7 +138,7 @@ def _wrong_fields(kind: Callable[..., object], values: Iterable[Mapping[str, Any
 
 
 def shape_of(value: Mapping[str, Any]) -> Shape:
-    """How packets go in a network's fault. Raises ValueError."""
+    """Return the loss, delay and other link properties in a network fault's value. Raises ValueError."""
     fields = {name: item for name, item in value.items() if name not in _NO_SHAPE}
     if unknown := sorted(fields.keys() - NEEDS.keys()):
         known = ", ".join([*NEEDS, *Repeats.__struct_fields__])
@@ -148,19 +151,19 @@ def repeats_of(value: Mapping[str, Any]) -> Repeats:
 
 
 def network_needs(value: Mapping[str, Any]) -> frozenset[str]:
-    """What a world must be able to do for a network's fault."""
+    """Return the capabilities that a world needs for a network fault."""
     resets = {"resets"} if value.get("reset_seconds") else set()
     return shape_of(value).needs() | resets
 
 
-def _wrong_links(links: Iterable[tuple[str, str]], nodes: Collection[str]) -> str | None:
+def _find_unknown_link(links: Iterable[tuple[str, str]], nodes: Collection[str]) -> str | None:
     for sender, receiver in links:
         if sender == receiver or sender not in nodes or receiver not in nodes:
             return f"there is no link from {sender} to {receiver}"
     return None
 
 
-def _wrong_nodes(named: Iterable[str], nodes: Collection[str]) -> str | None:
+def _find_unknown_node(named: Iterable[str], nodes: Collection[str]) -> str | None:
     for node in named:
         if node not in nodes:
             return f"there is no node {node}"
