@@ -281,7 +281,7 @@ class _AgentWithFaultyDisk(Agent):
 
 
 class NeverSyncs(_AgentWithFaultyDisk):
-    """Nothing is flushed before it is acknowledged (1, 2, 16 and 17 at once)."""
+    """No write is synced, so a power cut can lose terms, votes and acknowledged entries."""
 
     disk = _UnsyncedDisk
 
