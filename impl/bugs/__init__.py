@@ -1,7 +1,8 @@
 """Known bugs that can be planted in proconsul, each by replacing a core, the state machine or the shell.
 
 Each bug is a small override, which shows exactly what is broken. The agent itself imports none of them
-(`tests/test_tidy.py`). The numbers refer to docs/mutants.md, which lists the tests that find each bug.
+(`tests/test_tidy.py`). A number at the start of a bug's docstring identifies it in `tests/support/mutants`.
+docs/reference/known-bugs.md lists the options with which a sweep finds each bug.
 
     python -m splitbrain.impl.bugs                   lists them
     python -m splitbrain.impl.bugs NAME agent ...    runs an agent with the bug NAME

@@ -1,4 +1,4 @@
-"""Sessions, locks and services with one known bug each. The numbers are those of docs/mutants.md."""
+"""Sessions, locks and services with one known bug each."""
 
 from __future__ import annotations
 

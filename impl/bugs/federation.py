@@ -1,4 +1,4 @@
-"""Agents with one known bug each in WAN federation. The numbers are those of docs/mutants.md."""
+"""Agents with one known bug each in WAN federation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Gossip cores with one known bug each. The numbers are those of docs/mutants.md."""
+"""Gossip cores with one known bug each."""
 
 from __future__ import annotations
 

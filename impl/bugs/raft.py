@@ -1,4 +1,4 @@
-"""Raft cores with one known bug each. The numbers are those of docs/mutants.md."""
+"""Raft cores with one known bug each."""
 
 from __future__ import annotations
 

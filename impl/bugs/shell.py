@@ -1,4 +1,4 @@
-"""Parts of an agent's shell with one known bug each. The numbers are those of docs/mutants.md."""
+"""Parts of an agent's shell with one known bug each."""
 
 from __future__ import annotations
 

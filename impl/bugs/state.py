@@ -1,4 +1,4 @@
-"""State machines with one known bug each. The numbers are those of docs/mutants.md."""
+"""State machines with one known bug each."""
 
 from __future__ import annotations
 

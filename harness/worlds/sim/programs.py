@@ -134,7 +134,7 @@ class Script:
         if main is None:
             process.log(
                 f"{self._code.co_filename} came to its end without asyncio.run(...), by which the sim world "
-                "knows what to run: see docs/simulator.md\n"
+                "knows what to run: see docs/reference/simulator.md\n"
             )
             return NOTHING_RUN_EXIT_CODE
         try:

@@ -1,4 +1,4 @@
-"""Reads the value of `--hosts`, without connecting to any host. docs/hosts.md describes the formats.
+"""Reads the value of `--hosts`, without connecting to any host. docs/how-to/ssh.md describes the formats.
 
     web1,root@10.0.0.2,web3:2222      names, resolved through ~/.ssh/config
     FILE                              an SSH configuration, or an Ansible inventory (a file or a directory)
