@@ -13,13 +13,10 @@ from splitbrain.harness.faults.kinds import MAINTENANCE
 from splitbrain.harness.night.plan import PlanError
 from splitbrain.harness.options import SIMULATED_WORLD, Options, parsed, resolve, validate, value
 from splitbrain.harness.store.night import EntryRecord
-from splitbrain.harness.systems import Operated, System, etcd_search, proconsul_search, unknown_setting
+from splitbrain.harness.systems import Operated, System, unknown_setting
 from splitbrain.harness.systems.search import SearchSpace, Setting
 from splitbrain.harness.test import Test
 from splitbrain.nemesis import NemesisError
-
-_BUILT_IN = {"etcd": etcd_search.SEARCH_SPACE, "proconsul": proconsul_search.SEARCH_SPACE}
-"""By the system's name: Consul's adapter inherits from proconsul's, but has other settings."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +105,7 @@ def stand_ins(fixed: Sequence[str]) -> list[EntryRecord]:
 
 def _get_search_space(system: System) -> SearchSpace:
     """Return the adapter's search space, or the default one. Raises PlanError if it has a mistake."""
-    declared = getattr(system, "search_space", None) or _BUILT_IN.get(system.name) or SearchSpace()
+    declared = getattr(system, "search_space", None) or SearchSpace()
     if (mistake := _find_mistake(system, declared)) is not None:
         raise PlanError(f"the search space of {system.name}: {mistake}")
     return declared

@@ -21,10 +21,13 @@ from splitbrain.harness.store import KEPT, ProblemRecord, Results
 from splitbrain.harness.verdict import Verdict
 
 BROKEN: Mapping[str, str] = {
+    "stream vanished": "The stream has vanished",
     "set-full lost": "Acknowledged writes were lost",
     "linearizable Lost write": "Acknowledged writes were lost",
     "linearizable Lost update": "Acknowledged writes were lost",
+    "stream lost": "Acknowledged writes were lost",
     "replicas": "Replicas have diverged",
+    "stream divergent": "Replicas have diverged",
     "set-full unexpected": "Reads show what nobody wrote",
     "linearizable Read from nowhere": "Reads show what nobody wrote",
     "linearizable Read of a failed write": "Reads show what nobody wrote",

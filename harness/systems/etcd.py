@@ -270,7 +270,7 @@ class Etcd(System):
                     await self._request(
                         cluster, node, "kv/compaction", {"revision": revision, "physical": True}
                     )
-                except Indeterminate as error:
+                except (Refused, Indeterminate) as error:
                     if "has been compacted" not in str(error):
                         raise
             case "defragmentation":

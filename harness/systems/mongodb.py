@@ -340,7 +340,7 @@ async def _insist(cluster: Cluster, step: Callable[[], Awaitable[Any]]) -> None:
             return
         except _FAILURES as error:
             if loop.time() > deadline or "PyMongo requires" in str(error):
-                raise SetupError(f"the cluster did not form: {error or 'timeout'}") from error
+                raise SetupError(f"the cluster did not form: {str(error) or 'timeout'}") from error
         await asyncio.sleep(0.2)
 
 
